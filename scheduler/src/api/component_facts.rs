@@ -74,7 +74,8 @@ fn process(state: &ApiState) -> ProcessFacts {
 }
 
 fn access(state: &ApiState, published: &Published) -> AccessFacts {
-    let (zookeeper, authority) = (state.store.zookeeper(), published.state.authority());
+    let (zookeeper, ca_generations) =
+        (state.store.zookeeper(), published.state.authority());
     AccessFacts {
         is_api_open: matches!(*state.access, Access::Open),
         unchecked_tokens: state.access.warning(),
@@ -83,7 +84,7 @@ fn access(state: &ApiState, published: &Published) -> AccessFacts {
         shares_client_ca: state
             .tls
             .as_ref()
-            .is_some_and(|tls| state.certificates.shares_client_ca(authority, tls)),
+            .is_some_and(|tls| state.certificates.shares_client_ca(ca_generations, tls)),
         users_of_members: state.certificates.users_of_members(),
     }
 }
@@ -134,16 +135,16 @@ fn standby(report: StandbyReport) -> StandbyFacts {
     }
 }
 
-fn rebuild(state: &ApiState, in_use: &BackupOptions) -> RebuildFacts {
-    let in_file = &state.started.options.backup;
+fn rebuild(state: &ApiState, options_in_use: &BackupOptions) -> RebuildFacts {
+    let options_in_file = &state.started.options.backup;
     let has_key = state.certificates.has_provided_key();
     let findings = state.findings.borrow();
     RebuildFacts {
         has_key,
         copy_failure: findings.state_copy_failure.clone(),
         changed_files: findings.changed_since_kept.clone(),
-        is_store_overridden: (&in_use.store, &in_use.credentials)
-            != (&in_file.store, &in_file.credentials),
+        is_store_overridden: (&options_in_use.store, &options_in_use.credentials)
+            != (&options_in_file.store, &options_in_file.credentials),
     }
 }
 

@@ -55,8 +55,9 @@ pub(super) async fn show(
 
 fn classify(published: &Published, conditions: &[Condition]) -> DcosStatus {
     let state = &published.state;
-    let is_working = |name| published.plan(name).is_some_and(is_in_progress);
-    let has = |is_it: fn(&Condition) -> bool| conditions.iter().any(is_it);
+    let is_plan_in_progress = |name| published.plan(name).is_some_and(is_in_progress);
+    let has_condition =
+        |predicate: fn(&Condition) -> bool| conditions.iter().any(predicate);
     let has_failed_rollout = ROLLOUTS
         .into_iter()
         .filter_map(|name| published.plan(name))
@@ -66,11 +67,12 @@ fn classify(published: &Published, conditions: &[Condition]) -> DcosStatus {
         return DcosStatus::Deploying;
     }
     if !state.cluster().is_formed() {
-        let needs_operator = has(|fault| fault.is_fault() && fault.needs_operator());
+        let needs_operator =
+            has_condition(|fault| fault.is_fault() && fault.needs_operator());
         return match (state.restore().is_some(), needs_operator) {
             (true, true) => DcosStatus::Unavailable,
             (true, false) => DcosStatus::Restoring,
-            _ if has(lacks_resources) => DcosStatus::DeployingAwaitingResources,
+            _ if has_condition(lacks_resources) => DcosStatus::DeployingAwaitingResources,
             (false, true) => DcosStatus::Delayed,
             (false, false) => DcosStatus::Deploying,
         };
@@ -78,9 +80,13 @@ fn classify(published: &Published, conditions: &[Condition]) -> DcosStatus {
     match Verdict::of(conditions) {
         Verdict::Down => DcosStatus::Unavailable,
         _ if has_failed_rollout => DcosStatus::Degraded,
-        Verdict::Degraded if is_working("recovery") => DcosStatus::DegradedRecovering,
+        Verdict::Degraded if is_plan_in_progress("recovery") => {
+            DcosStatus::DegradedRecovering
+        }
         Verdict::Degraded | Verdict::Attention => DcosStatus::Degraded,
-        Verdict::Healthy if !ROLLOUTS.into_iter().any(is_working) => DcosStatus::Running,
+        Verdict::Healthy if !ROLLOUTS.into_iter().any(is_plan_in_progress) => {
+            DcosStatus::Running
+        }
         Verdict::Healthy | Verdict::Changing => DcosStatus::Deploying,
     }
 }

@@ -93,9 +93,13 @@ fn open_steps<'a>(
 fn merge(published: &Published, deploy: &mut PlanView, rollout: &PlanView) {
     let is_deploying = deploy.status != Status::Complete;
     for (phase, rollout_phase) in deploy.phases.iter_mut().zip(&rollout.phases) {
-        for open in open_steps(published, rollout) {
-            if let Some(step) = phase.steps.iter_mut().find(|step| step.pod == open.pod) {
-                step.clone_from(open);
+        for rollout_step in open_steps(published, rollout) {
+            if let Some(step) = phase
+                .steps
+                .iter_mut()
+                .find(|step| step.pod == rollout_step.pod)
+            {
+                step.clone_from(rollout_step);
             }
         }
         if !is_deploying {

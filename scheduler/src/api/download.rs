@@ -15,17 +15,17 @@ use futures_util::{Stream, TryStreamExt};
 /// would stop reading at that length, and take the download for complete.
 pub(super) fn at_most<E: Into<BoxError>>(
     length: u64,
-    pieces: impl Stream<Item = Result<Vec<u8>, E>>,
+    chunks: impl Stream<Item = Result<Vec<u8>, E>>,
 ) -> impl Stream<Item = Result<Vec<u8>, io::Error>> {
     let mut received = 0;
-    pieces.map_err(io::Error::other).and_then(move |piece| {
-        received += piece.len() as u64;
+    chunks.map_err(io::Error::other).and_then(move |chunk| {
+        received += chunk.len() as u64;
         if received > length {
             let why = format!("the download has more than the announced {length} bytes");
             tracing::warn!("{why}");
             return ready(Err(io::Error::other(why)));
         }
-        ready(Ok(piece))
+        ready(Ok(chunk))
     })
 }
 
@@ -34,7 +34,7 @@ pub(super) fn at_most<E: Into<BoxError>>(
 pub(super) fn resume_offset(headers: &HeaderMap, etag: &str) -> u64 {
     let is_other_file = headers
         .get(header::IF_RANGE)
-        .is_some_and(|known| known != etag);
+        .is_some_and(|client_etag| client_etag != etag);
     if is_other_file {
         return 0;
     }
@@ -63,9 +63,9 @@ mod tests {
         for (length, expected) in
             [(6, [true, true]), (5, [true, false]), (3, [true, false])]
         {
-            let pieces = stream::iter([vec![0; 3], vec![0; 3]]).map(io::Result::Ok);
-            let passed: Vec<bool> = at_most(length, pieces)
-                .map(|piece| piece.is_ok())
+            let chunks = stream::iter([vec![0; 3], vec![0; 3]]).map(io::Result::Ok);
+            let passed: Vec<bool> = at_most(length, chunks)
+                .map(|chunk| chunk.is_ok())
                 .collect()
                 .await;
             assert_eq!(passed, expected, "{length}");

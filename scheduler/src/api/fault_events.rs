@@ -21,14 +21,15 @@ pub(crate) async fn announce(state: ApiState) {
 
 pub(crate) fn announce_once(state: &ApiState, faults: &mut Faults) {
     let published = state.published();
-    let mut own = state.status_of(&published).conditions;
-    own.retain(|condition| {
-        let mut of_planner = published.status.conditions.iter();
-        !of_planner.any(|known| {
-            (known.code, &known.subject) == (condition.code, &condition.subject)
+    let mut component_conditions = state.status_of(&published).conditions;
+    component_conditions.retain(|condition| {
+        let mut planner_conditions = published.status.conditions.iter();
+        !planner_conditions.any(|other| {
+            (other.code, &other.subject) == (condition.code, &condition.subject)
         })
     });
-    state
-        .events
-        .add(faults.update_with(&own, &published), clock::now());
+    state.events.add(
+        faults.update_with(&component_conditions, &published),
+        clock::now(),
+    );
 }

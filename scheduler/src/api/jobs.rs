@@ -22,36 +22,36 @@ const OPERATION_ID_TIMEOUT: Duration = Duration::from_secs(1);
 /// Records an operation for a change that has already succeeded, and adds its ID to `response`.
 pub(super) async fn record(
     state: &ApiState,
-    by: Actor,
+    actor: Actor,
     request: String,
     response: Response,
 ) -> Response {
-    with_id(response, report_start(state, by, request, Goal::Stored)).await
+    with_id(response, report_start(state, actor, request, Goal::Stored)).await
 }
 
 /// Records an operation for a change that is in progress, and adds its ID to `response`. The
 /// operation ends with the result of `work`.
 pub(super) async fn track(
     state: &ApiState,
-    by: Actor,
+    actor: Actor,
     request: String,
     work: impl Future<Output = Result<(), String>> + Send + 'static,
     response: Response,
 ) -> Response {
     let facts = state.facts.clone();
-    let stored = report_start(state, by, request, Goal::Job);
-    let stored = once_stored(stored, move |id| async move {
+    let id_receiver = report_start(state, actor, request, Goal::Job);
+    let id_receiver = once_stored(id_receiver, move |id| async move {
         // If the event loop is gone, the next scheduler ends the operation.
         let _ = facts.send(Fact::JobEnded(id, work.await)).await;
     });
-    with_id(response, stored).await
+    with_id(response, id_receiver).await
 }
 
 /// Records an operation for a prefix restore that is in progress, and adds its ID to `response`.
 /// The backup service reports the result.
 pub(super) async fn track_prefix_restore(
     state: &ApiState,
-    by: Actor,
+    actor: Actor,
     request: String,
     begun_at_ms: u64,
     response: Response,
@@ -59,7 +59,7 @@ pub(super) async fn track_prefix_restore(
     let begun_at_ms = Some(begun_at_ms);
     with_id(
         response,
-        report_start(state, by, request, Goal::PrefixRestore { begun_at_ms }),
+        report_start(state, actor, request, Goal::PrefixRestore { begun_at_ms }),
     )
     .await
 }
@@ -68,12 +68,12 @@ pub(super) async fn track_prefix_restore(
 /// ID. The start and the end of an operation reach the event loop through different queues, so an
 /// end that was sent earlier could overtake its start.
 fn once_stored<F: Future<Output = ()> + Send>(
-    stored: oneshot::Receiver<OperationId>,
+    id_receiver: oneshot::Receiver<OperationId>,
     report_end: impl FnOnce(OperationId) -> F + Send + 'static,
 ) -> oneshot::Receiver<OperationId> {
     let (forward, forwarded) = oneshot::channel();
     spawn_detached(async move {
-        if let Ok(id) = stored.await {
+        if let Ok(id) = id_receiver.await {
             // Sending fails if the response has already been sent without the ID.
             let _ = forward.send(id);
             report_end(id).await;
@@ -84,23 +84,26 @@ fn once_stored<F: Future<Output = ()> + Send>(
 
 fn report_start(
     state: &ApiState,
-    by: Actor,
+    actor: Actor,
     request: String,
     goal: Goal,
 ) -> oneshot::Receiver<OperationId> {
-    let (reply, stored) = oneshot::channel();
+    let (reply, id_receiver) = oneshot::channel();
     let start = OperationStart {
-        by,
+        by: actor,
         request,
         goal,
         reply,
     };
     // If the queue is full, `reply` is dropped, so the receiver gets an error instead of an ID.
     let _ = state.commands.try_send(LoopCommand::StartOperation(start));
-    stored
+    id_receiver
 }
 
-async fn with_id(response: Response, stored: oneshot::Receiver<OperationId>) -> Response {
-    let id = tokio::time::timeout(OPERATION_ID_TIMEOUT, stored).await;
+async fn with_id(
+    response: Response,
+    id_receiver: oneshot::Receiver<OperationId>,
+) -> Response {
+    let id = tokio::time::timeout(OPERATION_ID_TIMEOUT, id_receiver).await;
     answer::with_operation(response, id.ok().and_then(Result::ok))
 }

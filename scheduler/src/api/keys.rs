@@ -150,35 +150,35 @@ async fn resolve_complete_backup(
 async fn list_keys(
     Authorized(request): Authorized<ListBackupKeys>,
     State(state): State<ApiState>,
-    Extension(by): Extension<Actor>,
+    Extension(actor): Extension<Actor>,
 ) -> Answer {
-    let wanted =
+    let filter =
         ReadFilter::of(&request.prefix.unwrap_or_default(), None, request.values);
-    list_or_diff(state, by, &request.id, None, wanted, request.limit).await
+    list_or_diff(state, actor, &request.id, None, filter, request.limit).await
 }
 
 async fn get_key(
     Authorized(request): Authorized<GetBackupKey>,
     State(state): State<ApiState>,
-    Extension(by): Extension<Actor>,
+    Extension(actor): Extension<Actor>,
 ) -> Answer {
-    let wanted = ReadFilter::of("", Some(&request.key), false);
-    list_or_diff(state, by, &request.id, None, wanted, None).await
+    let filter = ReadFilter::of("", Some(&request.key), false);
+    list_or_diff(state, actor, &request.id, None, filter, None).await
 }
 
 async fn diff(
     Authorized(request): Authorized<DiffBackup>,
     State(state): State<ApiState>,
-    Extension(by): Extension<Actor>,
+    Extension(actor): Extension<Actor>,
 ) -> Answer {
-    let wanted =
+    let filter =
         ReadFilter::of(&request.prefix.unwrap_or_default(), None, request.values);
     list_or_diff(
         state,
-        by,
+        actor,
         &request.id,
         Some(&request.other),
-        wanted,
+        filter,
         request.limit,
     )
     .await
@@ -187,10 +187,10 @@ async fn diff(
 /// Lists the keys of a backup, or their differences from `other`.
 async fn list_or_diff(
     state: ApiState,
-    by: Actor,
+    actor: Actor,
     id: &str,
     other: Option<&str>,
-    wanted: ReadFilter,
+    filter: ReadFilter,
     limit: Option<u64>,
 ) -> Answer {
     let id = resolve_complete_backup(&state, id).await?;
@@ -201,14 +201,14 @@ async fn list_or_diff(
         other => other.map(str::to_owned),
     };
     let limit = limit.unwrap_or(u64::MAX);
-    info!(%by, id, other, with_values = wanted.values, "showing keys");
+    info!(by = %actor, id, other, with_values = filter.values, "showing keys");
     Ok(stream_lines(async move |lines| {
         let (backups, job) = (&state.backups, &lines.job);
-        let first = backups.backup_keys(&id, &wanted, job).await?;
+        let first = backups.backup_keys(&id, &filter, job).await?;
         let second = match other.as_deref() {
             None => None,
-            Some(NOW) => Some(backups.current_keys(&wanted, job).await?),
-            Some(id) => Some(backups.backup_keys(id, &wanted, job).await?),
+            Some(NOW) => Some(backups.current_keys(&filter, job).await?),
+            Some(id) => Some(backups.backup_keys(id, &filter, job).await?),
         };
         let sending = lines.send_all(move |emit| match second {
             None => key_listing::keys(&first, limit, emit),
@@ -221,28 +221,28 @@ async fn list_or_diff(
 async fn history(
     Authorized(request): Authorized<GetKeyHistory>,
     State(state): State<ApiState>,
-    Extension(by): Extension<Actor>,
+    Extension(actor): Extension<Actor>,
 ) -> Answer {
     if !request.prefix && request.key.is_empty() {
         return Err(Refused::bad_request("key must be given"));
     }
-    let wanted = ReadFilter {
+    let filter = ReadFilter {
         is_exact: !request.prefix,
         ..ReadFilter::of(&request.key, None, request.values)
     };
     let since_ms = request.since_ms.unwrap_or_default();
-    let mut left = request.limit;
-    info!(%by, with_values = wanted.values, "showing the history of keys");
+    let mut remaining = request.limit;
+    info!(by = %actor, with_values = filter.values, "showing the history of keys");
     Ok(stream_lines(async move |lines| {
-        let (sender, mut found) = mpsc::channel(1);
+        let (sender, mut receiver) = mpsc::channel(1);
         let read = state
             .backups
-            .key_history(&wanted, since_ms, &lines.job, sender);
+            .key_history(&filter, since_ms, &lines.job, sender);
         let send = async {
-            while left > 0
-                && let Some(line) = found.recv().await
+            while remaining > 0
+                && let Some(line) = receiver.recv().await
             {
-                left -= u64::from(matches!(line, KeyLine::History(_)));
+                remaining -= u64::from(matches!(line, KeyLine::History(_)));
                 lines.send(line).await;
             }
         };
@@ -282,7 +282,7 @@ async fn usage(
 async fn restore(
     Authorized(request): Authorized<RestoreKeys>,
     State(state): State<ApiState>,
-    Extension(by): Extension<Actor>,
+    Extension(actor): Extension<Actor>,
 ) -> Answer {
     state.require_members()?;
     // An empty prefix is refused, so that an unset variable in a script cannot restore all keys.
@@ -334,23 +334,23 @@ async fn restore(
     }
     // Run in a detached task, so that a restore that has been stored also starts if the client
     // disconnects.
-    let begun = spawn_detached(async move {
-        let begun = state
+    let started_restore = spawn_detached(async move {
+        let started_restore = state
             .backups
-            .begin_prefix_restore(order, &by.to_string())
+            .begin_prefix_restore(order, &actor.to_string())
             .await?;
-        let request = format!("restore keys of backup {}", begun.order.backup);
-        let response = answer::json(StatusCode::ACCEPTED, &begun);
+        let request = format!("restore keys of backup {}", started_restore.order.backup);
+        let response = answer::json(StatusCode::ACCEPTED, &started_restore);
         Ok(super::jobs::track_prefix_restore(
             &state,
-            by,
+            actor,
             request,
-            begun.begun_at_ms,
+            started_restore.begun_at_ms,
             response,
         )
         .await)
     });
-    begun.await.map_err(|_| BackupError::Crashed)?
+    started_restore.await.map_err(|_| BackupError::Crashed)?
 }
 
 fn newest_restore(state: &ApiState) -> Result<PartialRestore, KeyspaceError> {
@@ -368,12 +368,15 @@ async fn show(_: Authorized<GetPartialRestore>, State(state): State<ApiState>) -
 async fn stop(
     Authorized(StopPartialRestore { dry_run }): Authorized<StopPartialRestore>,
     State(state): State<ApiState>,
-    Extension(by): Extension<Actor>,
+    Extension(actor): Extension<Actor>,
 ) -> Answer {
     if dry_run {
         return Ok(answer::result(&newest_restore(&state)?, true));
     }
-    let stopped = state.backups.stop_prefix_restore(&by.to_string()).await?;
+    let stopped = state
+        .backups
+        .stop_prefix_restore(&actor.to_string())
+        .await?;
     let request = "stop the partial restore".to_owned();
-    Ok(super::jobs::record(&state, by, request, answer::ok(&stopped)).await)
+    Ok(super::jobs::record(&state, actor, request, answer::ok(&stopped)).await)
 }

@@ -20,18 +20,18 @@ const WEB_UI_LINES: usize = 20;
 const WEB_UI_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) async fn show(
-    Authorized(wanted): Authorized<GetPodLog>,
+    Authorized(request): Authorized<GetPodLog>,
     State(state): State<ApiState>,
 ) -> Answer {
     let published = state.published();
-    let pod = known_pod(&published, &wanted.pod)?;
-    let start = match wanted.after {
+    let pod = known_pod(&published, &request.pod)?;
+    let start = match request.after {
         Some(cursor) => LogStart::After(cursor.parse()?),
-        None => LogStart::Last(wanted.lines.map_or(DEFAULT_LINES, |lines| {
+        None => LogStart::Last(request.lines.map_or(DEFAULT_LINES, |lines| {
             lines.try_into().unwrap_or(usize::MAX)
         })),
     };
-    let writer = match wanted.executor {
+    let writer = match request.executor {
         true => Writer::Executor,
         false => Writer::Etcd,
     };

@@ -49,7 +49,7 @@ fn heartbeat(state: &ApiState, is_running: bool) -> Answer {
 async fn dismiss(
     Authorized(DismissMigration { dry_run }): Authorized<DismissMigration>,
     state: State<ApiState>,
-    Extension(by): Extension<Actor>,
+    Extension(actor): Extension<Actor>,
 ) -> Answer {
     if state.backups.facts().is_migration_running {
         let why = "`migrate` is still running. If it was killed, try again in 15 s.";
@@ -65,7 +65,7 @@ async fn dismiss(
         ));
     }
     let response = record(&state, false).await?;
-    Ok(jobs::record(&state, by, "dismiss the migration".to_owned(), response).await)
+    Ok(jobs::record(&state, actor, "dismiss the migration".to_owned(), response).await)
 }
 
 async fn record(state: &ApiState, is_incomplete: bool) -> Answer {

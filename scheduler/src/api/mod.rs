@@ -206,14 +206,14 @@ impl ApiState {
     /// snapshots if a member has failed during the last one.
     pub(crate) async fn create_backup(
         &self,
-        by: &Actor,
+        actor: &Actor,
         label: Option<String>,
     ) -> Result<RunningBackup, BackupError> {
         // Interrupt before the reset. Otherwise the circuit breaker would still remember the
         // interrupted snapshot.
         self.backups.interrupt_default_backup().await;
         self.members.breaker.reset();
-        self.backups.create(&by.to_string(), label).await
+        self.backups.create(&actor.to_string(), label).await
     }
 
     /// Returns an error if an operator has stopped the cluster. Handlers that need running members
@@ -299,14 +299,14 @@ pub(crate) fn artifact_routes() -> Routes {
     Routes::new().add(artifacts::fetch).add(artifacts::receive)
 }
 
-/// Runs `reading` with the state store on a blocking thread, so that it delays neither the event
+/// Runs `read_store` with the state store on a blocking thread, so that it delays neither the event
 /// loop nor other requests.
 async fn from_store<T: Send + 'static>(
     state: &ApiState,
-    reading: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
+    read_store: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, Refusal> {
     let store = Arc::clone(&state.store);
-    let read = tokio::task::spawn_blocking(move || reading(&store)).await;
+    let read = tokio::task::spawn_blocking(move || read_store(&store)).await;
     let read = read.map_err(std::io::Error::from);
     let read = read.and_then(|read| read.map_err(std::io::Error::other));
     read.map_err(|error| {

@@ -115,7 +115,7 @@ async fn list_updates(
 async fn await_target(
     _: Authorized<AwaitTarget>,
     State(state): State<ApiState>,
-    Extension(by): Extension<Actor>,
+    Extension(actor): Extension<Actor>,
 ) -> Answer {
     let published = state.published();
     let running = published.state.operations().running().filter(|operation| {
@@ -124,7 +124,7 @@ async fn await_target(
     let id = match running.last() {
         Some(operation) => Some(operation.id),
         None => {
-            asking::ask_loop(&state, by, Command::AwaitTarget)
+            asking::ask_loop(&state, actor, Command::AwaitTarget)
                 .await?
                 .operation
         }
@@ -135,16 +135,17 @@ async fn await_target(
 async fn announce_target(
     Authorized(AnnounceTarget { id, options }): Authorized<AnnounceTarget>,
     State(state): State<ApiState>,
-    Extension(by): Extension<Actor>,
+    Extension(actor): Extension<Actor>,
 ) -> Answer {
     super::configurations::understood(&id)?;
     // The option names are stored as part of the operation's request, so unknown names are dropped.
     let names = options.iter().flat_map(|names| names.split(','));
-    let known = names.filter_map(etcd_config::find_option);
-    let command = Command::AnnounceUpdate(known.map(|row| row.name.to_owned()).collect());
+    let known_options = names.filter_map(etcd_config::find_option);
+    let command =
+        Command::AnnounceUpdate(known_options.map(|row| row.name.to_owned()).collect());
     started(
         &state,
-        asking::ask_loop(&state, by, command).await?.operation,
+        asking::ask_loop(&state, actor, command).await?.operation,
     )
 }
 
@@ -195,12 +196,12 @@ fn describe(published: &Published, operation: &state::Operation) -> Operation {
 fn progress(published: &Published, id: OperationId) -> Option<OperationProgress> {
     let progress = published.operations.get(&id)?;
     let plan = progress.plan.and_then(|plan| published.plan(plan.as_str()));
-    let of_plan = || Some(status::plan_summary(published, plan?).waiting?.text);
-    let of_step = || {
+    let plan_wait = || Some(status::plan_summary(published, plan?).waiting?.text);
+    let step_wait = || {
         let mut steps = plan?.phases.iter().flat_map(|phase| &phase.steps);
         steps.find_map(|step| Some(format!("{}: {}", step.pod, step.waiting.as_ref()?)))
     };
-    let of_service = || Some(published.status.service_wait.as_ref()?.text.clone());
+    let service_wait = || Some(published.status.service_wait.as_ref()?.text.clone());
     Some(OperationProgress {
         stage: match progress.stage {
             GoalStage::Working => OperationStage::Working,
@@ -213,8 +214,8 @@ fn progress(published: &Published, id: OperationId) -> Option<OperationProgress>
         waiting: progress
             .reason
             .clone()
-            .or_else(of_service)
-            .or_else(of_plan)
-            .or_else(of_step),
+            .or_else(service_wait)
+            .or_else(plan_wait)
+            .or_else(step_wait),
     })
 }

@@ -31,18 +31,18 @@ pub(super) fn parse(
     plan: PlanName,
     variables: &BTreeMap<String, String>,
 ) -> Result<Start, String> {
-    let has = |name| variables.contains_key(name);
+    let has_parameter = |name| variables.contains_key(name);
     let (command, scope, is_dry_run) = match plan {
         PlanName::Maintenance => {
             (defragment(&decode(variables)?)?, Defragment::SCOPE, false)
         }
-        PlanName::Restore if has("BACKUP") == has("POD") => {
+        PlanName::Restore if has_parameter("BACKUP") == has_parameter("POD") => {
             return Err(
                 "set BACKUP to the id of a backup, latest or a URL, or POD to a pod"
                     .to_owned(),
             );
         }
-        PlanName::Restore if has("BACKUP") => {
+        PlanName::Restore if has_parameter("BACKUP") => {
             (restore(&decode(variables)?)?, Restore::SCOPE, false)
         }
         PlanName::Restore => {
@@ -110,24 +110,24 @@ pub(crate) fn restore(request: &Restore) -> Result<Command, String> {
 }
 
 fn decode<T: PlanStart>(variables: &BTreeMap<String, String>) -> Result<T, String> {
-    let known: Vec<&str> = parameters::describe::<T>()
+    let valid_names: Vec<&str> = parameters::describe::<T>()
         .iter()
         .map(|field| field.name)
         .collect();
-    refuse_unknown(variables, &known)?;
+    refuse_unknown(variables, &valid_names)?;
     parameters::decode(&Vec::from_iter(variables.clone()))
         .map_err(|error| error.to_string())
 }
 
-/// Refuses any parameter that is not in `known`. If a misspelt dry-run parameter were silently
-/// ignored, the plan would really run.
+/// Refuses any parameter that is not in `valid_names`. If a misspelt dry-run parameter were
+/// silently ignored, the plan would really run.
 fn refuse_unknown(
     variables: &BTreeMap<String, String>,
-    known: &[&str],
+    valid_names: &[&str],
 ) -> Result<(), String> {
     match variables
         .keys()
-        .find(|name| !known.contains(&name.as_str()))
+        .find(|name| !valid_names.contains(&name.as_str()))
     {
         Some(name) => Err(format!("this plan has no parameter {name}")),
         None => Ok(()),
@@ -229,8 +229,8 @@ mod tests {
             let found = start(PlanName::Deploy, body).map(drop);
             match expected {
                 Ok(()) => assert_eq!(found, Ok(()), "{body}"),
-                Err(words) => {
-                    assert!(found.unwrap_err().contains(words), "{body}");
+                Err(expected_text) => {
+                    assert!(found.unwrap_err().contains(expected_text), "{body}");
                 }
             }
         }

@@ -16,12 +16,12 @@ pub(super) fn complete_tls_rounds(published: &Published) -> Option<usize> {
         .slots()
         .values()
         .filter_map(|slot| slot.last_launch_config());
-    let left = launch_configs
+    let rounds_left = launch_configs
         .map(|launch_config| {
             (launch_config.tls as usize).abs_diff(published.target.tls as usize)
         })
         .max()?;
-    Some(TlsStage::ALL.len() - 1 - left.max(1))
+    Some(TlsStage::ALL.len() - 1 - rounds_left.max(1))
 }
 
 pub(super) fn transfer_percent(published: &Published, pod: SlotName) -> Option<u8> {
@@ -50,12 +50,12 @@ const PREALLOCATED_WAL_BYTES: u64 = 2 * 64_000_000;
 /// launch, and from the jobs on its volume that stage the backup and export the old data.
 pub(super) fn restore_phase(
     launch: Option<&Phase>,
-    stage: Option<&JobState>,
-    export: Option<&JobState>,
+    staging_job: Option<&JobState>,
+    export_job: Option<&JobState>,
 ) -> Option<RestorePhase> {
     // A member that needs the disk space of the replaced data uploads that data first, so the
     // export is matched before the launch phase.
-    match (launch, stage, export) {
+    match (launch, staging_job, export_job) {
         (_, Some(JobState::Transferring { .. }), _) => Some(RestorePhase::Downloading),
         (_, Some(JobState::Processing), _) => Some(RestorePhase::Building),
         (_, _, Some(JobState::Processing)) => Some(RestorePhase::ApplyingWal),

@@ -56,25 +56,28 @@ async fn list(
 async fn free(
     Authorized(FreeReservation { id, in_doubt }): Authorized<FreeReservation>,
     State(state): State<ApiState>,
-    Extension(by): Extension<Actor>,
+    Extension(actor): Extension<Actor>,
 ) -> Answer {
-    let (master, found) = find(&state).await?;
-    let left = found.into_iter().find(|it| it.id.0 == id);
-    let unused = left.and_then(|left| match in_doubt {
-        true => Some(left.into_named_by_operator()),
-        false => left.if_removed(),
+    let (master, idle) = find(&state).await?;
+    let reservation = idle.into_iter().find(|it| it.id.0 == id);
+    let unused = reservation.and_then(|reservation| match in_doubt {
+        true => Some(reservation.into_named_by_operator()),
+        false => reservation.if_removed(),
     });
     let unused = unused.ok_or(Refusal::NotUnused(id))?;
-    let left = unused.reservation();
+    let reservation = unused.reservation();
     // Let the event loop confirm that the reservation is unused. The published state that it was
     // checked against may predate a pod's newest reservation.
     let command = Command::FreeReservation {
-        id: left.id.clone(),
-        host: left.host.clone(),
+        id: reservation.id.clone(),
+        host: reservation.host.clone(),
     };
     let request = command.to_string();
-    asking::ask_loop(&state, by.clone(), command).await?;
+    asking::ask_loop(&state, actor.clone(), command).await?;
     let freed = unused::free(master, &unused).await;
     freed.map_err(|error| no_master(&error))?;
-    Ok(super::jobs::record(&state, by, request, answer::ok(&describe(left))).await)
+    Ok(
+        super::jobs::record(&state, actor, request, answer::ok(&describe(reservation)))
+            .await,
+    )
 }

@@ -17,14 +17,14 @@ use crate::state::commands::{Actor, Command, CommandRefusal, Mode};
 pub(super) async fn save(
     Authorized(SaveRetainedVolumes { pod, dry_run }): Authorized<SaveRetainedVolumes>,
     State(state): State<ApiState>,
-    Extension(by): Extension<Actor>,
+    Extension(actor): Extension<Actor>,
 ) -> Answer {
     // The pod may have been removed from the service, so only the syntax of its name is checked.
     let Pod(pod) = Pod::try_from(pod).map_err(Refused::bad_request)?;
     state.confirm_saved_volumes().await;
     let mode = if dry_run { Mode::DryRun } else { Mode::Run };
     let accepted =
-        asking::send_without_probes(&state, by, Command::SaveVolumes { pod }, mode)
+        asking::send_without_probes(&state, actor, Command::SaveVolumes { pod }, mode)
             .await
             .map_err(refuse_save)?;
     let message = accepted.remarks.unwrap_or_default();
@@ -53,18 +53,21 @@ pub(super) async fn list(
     State(state): State<ApiState>,
 ) -> Answer {
     let Pod(pod) = Pod::try_from(pod).map_err(Refused::bad_request)?;
-    let current = || state.published.borrow().volumes.clone();
+    let current_volumes = || state.published.borrow().volumes.clone();
     // Listing the backup store is skipped while a save is in progress: the client is only polling
     // then, and does not act on the response yet.
-    if !current().iter().any(|volume| volume.state.is_in_progress()) {
+    if !current_volumes()
+        .iter()
+        .any(|volume| volume.state.is_in_progress())
+    {
         state.confirm_saved_volumes().await;
     }
-    let volumes = current();
-    let of_pod = volumes
+    let volumes = current_volumes();
+    let pod_volumes = volumes
         .iter()
         .filter(|row| row.slot.is_none() && row.volume.pod().slot() == pod);
     let list = api::RetainedVolumes {
-        volumes: of_pod.map(describe).collect(),
+        volumes: pod_volumes.map(describe).collect(),
     };
     // The client may rely on these backups, so first persist the backup service's state, which tells
     // the next scheduler where they are.

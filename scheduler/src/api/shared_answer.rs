@@ -27,10 +27,11 @@ impl<T: Clone + Send + 'static> SharedAnswer<T> {
         &self,
         compute: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        let arrived = Instant::now();
+        let arrived_at = Instant::now();
         let mut latest = Arc::clone(&self.0).lock_owned().await;
-        if let Some(computed) =
-            latest.as_ref().filter(|computed| computed.began > arrived)
+        if let Some(computed) = latest
+            .as_ref()
+            .filter(|computed| computed.began > arrived_at)
         {
             return Some(computed.body.clone());
         }
@@ -61,18 +62,18 @@ mod tests {
     async fn requests_during_one_computation_share_the_next_and_a_later_one_gets_a_new_result()
      {
         let (shared, count) = (SharedAnswer::default(), Arc::new(AtomicU8::new(0)));
-        let ask = || {
+        let request = || {
             let count = Arc::clone(&count);
             shared.get(move || count.fetch_add(1, Ordering::Relaxed))
         };
         let (release, released) = mpsc::channel();
         let slow = shared.get(move || released.recv().unwrap());
-        let waiting = join_all((0..20).map(|_| ask()));
+        let waiting = join_all((0..20).map(|_| request()));
         let (first, others, ()) = tokio::join!(biased; slow, waiting, async {
             release.send(99).unwrap();
         });
         assert_eq!(first, Some(99));
         assert_eq!(others, vec![Some(0); 20]);
-        assert_eq!(ask().await, Some(1));
+        assert_eq!(request().await, Some(1));
     }
 }

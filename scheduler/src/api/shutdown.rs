@@ -19,20 +19,21 @@ pub(super) fn routes() -> Routes {
 async fn stop(
     Authorized(StopCluster { force, dry_run }): Authorized<StopCluster>,
     State(state): State<ApiState>,
-    Extension(by): Extension<Actor>,
+    Extension(actor): Extension<Actor>,
 ) -> Answer {
     let expiries = expiries(&state);
     let accepted =
-        submit_or_dry_run(&state, by, Command::StopCluster { force }, dry_run).await?;
+        submit_or_dry_run(&state, actor, Command::StopCluster { force }, dry_run).await?;
     respond(accepted, expiries, dry_run)
 }
 
 async fn start(
     Authorized(StartCluster { dry_run }): Authorized<StartCluster>,
     State(state): State<ApiState>,
-    Extension(by): Extension<Actor>,
+    Extension(actor): Extension<Actor>,
 ) -> Answer {
-    let accepted = submit_or_dry_run(&state, by, Command::StartCluster, dry_run).await?;
+    let accepted =
+        submit_or_dry_run(&state, actor, Command::StartCluster, dry_run).await?;
     respond(accepted, Vec::new(), dry_run)
 }
 
@@ -52,8 +53,11 @@ fn expiries(state: &ApiState) -> Vec<String> {
     let mut expiries = Vec::new();
     if has_tls && published.target.tuning.certificate.is_some() {
         let members = certificates::all(&published).into_iter();
-        let first = members.map(|certificate| certificate.expires_at_ms).min();
-        expiries.push(("The first of the members' pre-issued certificates", first));
+        let earliest_expiry = members.map(|certificate| certificate.expires_at_ms).min();
+        expiries.push((
+            "The first of the members' pre-issued certificates",
+            earliest_expiry,
+        ));
     }
     if has_tls {
         expiries.push((
@@ -67,8 +71,8 @@ fn expiries(state: &ApiState) -> Vec<String> {
         "The certificate of the scheduler's API",
         state.tls.as_ref().and_then(|tls| tls.expires_at_ms()),
     ));
-    let describe = |(what, at_ms): (&str, Option<u64>)| {
-        Some(format!("{what} expires at {}.", utc(at_ms?)))
+    let describe = |(subject, at_ms): (&str, Option<u64>)| {
+        Some(format!("{subject} expires at {}.", utc(at_ms?)))
     };
     expiries.into_iter().filter_map(describe).collect()
 }

@@ -59,26 +59,26 @@ fn copies(controllers: &Controllers) -> Result<&StateCopies, StateCopyError> {
 
 async fn announce(
     state: &ApiState,
-    by: Actor,
+    actor: Actor,
     request: String,
     response: Response,
 ) -> Answer {
     let event = NewEvent {
-        asked_by: Some(by.clone()),
+        asked_by: Some(actor.clone()),
         ..NewEvent::of_service(What::OperatorRequest {
             request: request.clone(),
             taken: true,
         })
     };
     state.events.add(vec![event], clock::now());
-    Ok(jobs::record(state, by, request, response).await)
+    Ok(jobs::record(state, actor, request, response).await)
 }
 
 async fn restore(
     Authorized(request): Authorized<RestoreState>,
     State(state): State<ApiState>,
     controllers: Controllers,
-    Extension(by): Extension<Actor>,
+    Extension(actor): Extension<Actor>,
 ) -> Answer {
     let is_dry_run = request.dry_run;
     let (copies, published) = (copies(&controllers)?, state.published());
@@ -104,14 +104,14 @@ async fn restore(
     };
     if !is_dry_run {
         let set_options = async {
-            match update::submit(&state, &by, &published, &permit).await? {
+            match update::submit(&state, &actor, &published, &permit).await? {
                 Submission::Accepted => Ok(()),
                 Submission::Overtaken(_) => Err(Refused::from(Refusal::TargetContested)),
             }
         };
         Box::pin(copies.restore(&copy, set_options)).await?;
         let request = format!("restore the CAs and options of copy {}", copy.id);
-        return announce(&state, by, request, answer::ok(&report)).await;
+        return announce(&state, actor, request, answer::ok(&report)).await;
     }
     Ok(answer::result(&report, is_dry_run))
 }
@@ -134,25 +134,25 @@ async fn validate(
 ) -> Result<TargetPermit, Refused> {
     let stored = stored_target(state, &published.target_id).await?;
     let current = configuration_of(&stored).ok_or_else(|| refusal(unreadable::ADVICE))?;
-    let keeping = |is_kept| {
+    let proposal_keeping = |is_kept| {
         proposals::restored_state(&current, &copy.state.options, is_kept).map_err(refusal)
     };
-    let ask_gate = |proposal| {
+    let validate_proposal = |proposal| {
         Box::pin(update::validate(
             state, published, &current, proposal, is_dry_run,
         ))
     };
 
-    let mut proposal = keeping(|_| false)?;
+    let mut proposal = proposal_keeping(|_| false)?;
     if state.started.marathon.app.is_some() {
         for change in describe(&proposal.changes(Some(&current))) {
             warnings.push(format!(
                 "DC/OS keeps the options, so set this first with `update start`: {change}"
             ));
         }
-        proposal = keeping(|_| true)?;
+        proposal = proposal_keeping(|_| true)?;
     }
-    let mut decision = ask_gate(proposal).await;
+    let mut decision = validate_proposal(proposal).await;
     if let Err(refusals) = &decision
         && let Some((_, why)) = refusals.0.iter().find(|(rule, _)| *rule == Rule::Etcd)
         && state.started.marathon.app.is_none()
@@ -160,7 +160,7 @@ async fn validate(
         warnings.push(format!(
             "This scheduler keeps its etcd, since that of the copy cannot be used: {why}"
         ));
-        decision = ask_gate(keeping(OptionRow::is_etcd_source)?).await;
+        decision = validate_proposal(proposal_keeping(OptionRow::is_etcd_source)?).await;
     }
     let permit = decision.map_err(|refusals| {
         if refusals
@@ -181,7 +181,7 @@ async fn ignore(
     Authorized(IgnoreStateCopy { dry_run }): Authorized<IgnoreStateCopy>,
     State(state): State<ApiState>,
     controllers: Controllers,
-    Extension(by): Extension<Actor>,
+    Extension(actor): Extension<Actor>,
 ) -> Answer {
     if dry_run {
         copies(&controllers)?.validate_waiting()?;
@@ -195,14 +195,14 @@ async fn ignore(
             .to_owned(),
     });
     let request = "start without a copy of the state".to_owned();
-    announce(&state, by, request, response).await
+    announce(&state, actor, request, response).await
 }
 
 async fn confirm_kept(
     Authorized(ConfirmCredentialsKept { dry_run }): Authorized<ConfirmCredentialsKept>,
     State(state): State<ApiState>,
     controllers: Controllers,
-    Extension(by): Extension<Actor>,
+    Extension(actor): Extension<Actor>,
 ) -> Answer {
     if dry_run {
         return Ok(answer::would(
@@ -218,5 +218,5 @@ async fn confirm_kept(
         message: "`doctor` says when a credential file changes again.".to_owned(),
     });
     let request = "count the kept copy of the credential files as current".to_owned();
-    announce(&state, by, request, response).await
+    announce(&state, actor, request, response).await
 }

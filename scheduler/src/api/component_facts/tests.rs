@@ -25,6 +25,7 @@ fn findings(options: &Options) -> Vec<Finding> {
     findings_after(options, |_, _| {})
 }
 
+/// A function that introduces a fault into a healthy model and its facts.
 type Fault = fn(&mut Model, &mut ComponentFacts);
 
 fn findings_after(options: &Options, fault: Fault) -> Vec<Finding> {
@@ -102,12 +103,15 @@ fn each_command_is_accepted_and_removes_its_finding() {
     let file = r#"{"node": {"count": 1}, "etcd": {"tls_enabled": true, "use_auto_tls": true},
         "backup": {"schedule": ""}}"#;
     let mut options = with(&samples::options(), file);
-    let (mut fixed, sum) = (Vec::new(), "0".repeat(64));
+    let (mut fixed_findings, checksum) = (Vec::new(), "0".repeat(64));
     while let Some(finding) = findings(&options)
         .into_iter()
         .find(|it| it.command.contains("--set"))
     {
-        assert!(!fixed.contains(&finding), "{finding:?} is still there");
+        assert!(
+            !fixed_findings.contains(&finding),
+            "{finding:?} is still there"
+        );
         let mut file = json!({});
         for setting in finding.command.split(" --set ").skip(1) {
             let (option, value) = setting.split_once('=').unwrap();
@@ -120,29 +124,29 @@ fn each_command_is_accepted_and_removes_its_finding() {
                     file["scheduler"]["etcd_dir"] = json!("");
                     "http://a/etcd.tar.gz"
                 }
-                "SHA256" => &sum,
+                "SHA256" => &checksum,
                 "3.6.NEWEST_PATCH" => "3.6.18",
                 value => value,
             };
             file[section][key] = serde_json::from_str(value).unwrap_or(json!(value));
         }
-        let asked = if finding.command.starts_with("dcos-etcd") {
+        let timing = if finding.command.starts_with("dcos-etcd") {
             Asked::WhileRunning
         } else {
             Asked::AtStart
         };
         let changed = with(&options, &file.to_string());
-        judge_change(&options, &changed, asked).unwrap();
+        judge_change(&options, &changed, timing).unwrap();
         let keeps_ca = changed.signer() == options.signer();
         assert!(
             keeps_ca || !options.etcd.tls_enabled,
             "{finding:?} is refused"
         );
         options = changed;
-        fixed.push(finding);
+        fixed_findings.push(finding);
     }
     let codes: std::collections::BTreeSet<_> =
-        fixed.iter().map(|it| it.code.as_str()).collect();
+        fixed_findings.iter().map(|it| it.code.as_str()).collect();
     expect_test::expect![[r#"
         database_exceeds_memory
         etcd_bugs
@@ -248,10 +252,10 @@ fn each_fault_of_the_production_example_adds_its_finding() {
     use Severity::{Serious, Warning};
     let example = include_str!("../../../../config/examples/production-mesos.json");
     let mut options = with(&samples::options(), example);
-    let usual = findings(&options);
-    let added = |options: &Options, fault| -> Vec<_> {
+    let baseline_findings = findings(&options);
+    let added_findings = |options: &Options, fault| -> Vec<_> {
         let all = findings_after(options, fault).into_iter();
-        all.filter(|finding| !usual.contains(finding))
+        all.filter(|finding| !baseline_findings.contains(finding))
             .map(|finding| (finding.code, finding.severity))
             .collect()
     };
@@ -277,11 +281,14 @@ fn each_fault_of_the_production_example_adds_its_finding() {
         }),
     ];
     for (code, severity, fault) in cases {
-        assert_eq!(added(&options, fault), [(code.to_owned(), severity)]);
+        assert_eq!(
+            added_findings(&options, fault),
+            [(code.to_owned(), severity)]
+        );
     }
     options.scheduler.tls_certificate = None;
     assert_eq!(
-        added(&options, |_, _| {}),
+        added_findings(&options, |_, _| {}),
         [("no_api_tls".to_owned(), Serious)]
     );
 }
@@ -321,18 +328,20 @@ fn an_alarm_is_listed_once() {
     {
         answer.errors = vec!["memberID:177 alarm:NOSPACE ".into()];
     }
-    let silent = model
+    let leaderless_probe = model
         .seen_mut(SlotName::of(2))
         .unwrap()
         .probe_mut()
         .unwrap();
-    silent.answer.as_mut().unwrap().errors = vec!["etcdserver: no leader".into()];
+    leaderless_probe.answer.as_mut().unwrap().errors =
+        vec!["etcdserver: no leader".into()];
     let warnings = causes(&model, Code::Alarm);
     let [alarm, leaderless] = warnings.as_slice() else {
         panic!("{warnings:?}");
     };
-    let begin = "alarm NOSPACE of member b1 (etcd-1): the database is full, so ";
-    assert!(alarm.starts_with(begin), "{alarm}");
+    let expected_prefix =
+        "alarm NOSPACE of member b1 (etcd-1): the database is full, so ";
+    assert!(alarm.starts_with(expected_prefix), "{alarm}");
     assert_eq!(leaderless, "etcd-2: etcdserver: no leader");
 }
 

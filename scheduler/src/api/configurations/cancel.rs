@@ -23,10 +23,10 @@ pub(crate) async fn previous_options(
     published: &Published,
 ) -> Result<serde_json::Value, Refused> {
     let persisted = published.state.clone();
-    let upgrading = persisted.clone();
+    let persisted_copy = persisted.clone();
     if etcd_planner::has_failed_update(&published.model)
         || from_store(state, move |store| {
-            rollback::is_upgrading_by_version(store, &upgrading)
+            rollback::is_upgrading_by_version(store, &persisted_copy)
         })
         .await?
     {
@@ -75,12 +75,12 @@ pub(super) async fn options_before_update(
 /// Describes the completed update that `update cancel` would undo. The operator may mean a later
 /// change, which was refused and never took effect.
 pub(super) fn describe_undo(state: &PersistedState, options: &[&str]) -> String {
-    let before = state.previous_targets().before_last_change.as_ref();
+    let previous_target = state.previous_targets().before_last_change.as_ref();
     let mut operations = state.operations().all().iter();
     let update = operations.rfind(|operation| {
         operation
             .update()
-            .is_some_and(|update| Some(&update.from) == before)
+            .is_some_and(|update| Some(&update.from) == previous_target)
     });
     let origin = match update {
         Some(update)
@@ -106,9 +106,9 @@ pub(super) async fn find_rollback(
     state: &ApiState,
     persisted: PersistedState,
 ) -> Result<Rollback, Refusal> {
-    let started = Arc::clone(&state.started);
+    let start_options = Arc::clone(&state.started);
     from_store(state, move |store| {
-        rollback::after_failure(store, &started, &persisted)
+        rollback::after_failure(store, &start_options, &persisted)
     })
     .await
 }

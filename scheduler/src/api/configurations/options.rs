@@ -113,11 +113,11 @@ pub(super) async fn diff(
     Extension(scope): Extension<Scope>,
 ) -> Answer {
     let target_id = state.published().target_id.clone();
-    let named = |word: &str| match word {
+    let resolve_target_id = |name: &str| match name {
         "target" => Ok(target_id.clone()),
         id => super::understood(id),
     };
-    let (from, to) = (named(&id)?, named(&other)?);
+    let (from, to) = (resolve_target_id(&id)?, resolve_target_id(&other)?);
     let old = stored_options(&state, &from).await?;
     let mut changes = changes(&old, &stored_options(&state, &to).await?);
     if scope < Scope::Write {

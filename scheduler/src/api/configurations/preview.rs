@@ -34,14 +34,14 @@ pub(super) async fn build(
     let id = StoredTarget::new(permit.configuration(), target.clone()).id();
     let is_on_dcos = state.started.marathon.app.is_some();
     let agents = state.agent_list.latest();
-    let (mut persisted, current, wanted) = (
+    let (mut persisted, current, proposed) = (
         published.state.clone(),
         published.target.clone(),
         target.clone(),
     );
     let persisted = from_store(state, move |store| {
         persisted.assume_rollback(rollback::is_rollback(
-            store, &persisted, &current, &wanted,
+            store, &persisted, &current, &proposed,
         )?);
         Ok(persisted)
     })
@@ -154,12 +154,12 @@ fn predict(
         totals.clone_from(&list.totals);
     }
     let order = published.restart_order.clone();
-    let circumstances = PreviewContext {
+    let context = PreviewContext {
         previous_members: published.target.members,
         restart_order: order,
         totals,
     };
-    rollout::preview(&model, &circumstances)
+    rollout::preview(&model, &context)
 }
 
 /// Describes one changed option. The option table gives its usual effect, which is corrected if the
@@ -176,6 +176,7 @@ fn describe(change: &Change, rollout: &Rollout) -> OptionChange {
     described
 }
 
+/// Returns what the predicted rollout would have to wait for, such as an unhealthy member.
 fn waits(published: &Published, rollout: &Rollout) -> Vec<String> {
     let changes_members =
         !rollout.members.is_empty() || !rollout.prerequisites.is_empty();
@@ -200,7 +201,7 @@ fn waits(published: &Published, rollout: &Rollout) -> Vec<String> {
 fn exceeded_quota(
     state: &ApiState,
     published: &Published,
-    wanted: &Target,
+    proposed: &Target,
     rollout: &Rollout,
 ) -> Option<String> {
     let slots = published.state.slots().values();
@@ -209,11 +210,11 @@ fn exceeded_quota(
         .collect();
     // A replacement needs quota for one more member, since the new member is reserved while the old
     // one still exists.
-    let members = wanted.members
+    let members = proposed.members
         + u16::from(rollout.prerequisites.contains(&Prerequisite::Volumes));
     let findings = state.findings.borrow();
     let (cause, remedy) =
-        quota_shortage(&findings.role, &wanted.needs, members, &reserved)?;
+        quota_shortage(&findings.role, &proposed.needs, members, &reserved)?;
     let explanation = etcd_conditions::explanation(&cause, &[remedy]);
     Some(format!("a larger quota. {explanation}"))
 }

@@ -80,14 +80,14 @@ pub(super) fn refused_by_gate(
 fn refused_value(
     option: &str,
     value: &impl std::fmt::Display,
-    why: &str,
+    reason: &str,
 ) -> ChangeReason {
     let value = abbreviate(&value.to_string(), MAX_REFUSAL_CHARS);
-    let why = abbreviate(why, MAX_REFUSAL_CHARS);
+    let reason = abbreviate(reason, MAX_REFUSAL_CHARS);
     ChangeReason {
         option: Some(option.to_owned()),
-        reason: format!("{option} = {value} is refused; {why}"),
-        detail: Some(why),
+        reason: format!("{option} = {value} is refused; {reason}"),
+        detail: Some(reason),
     }
 }
 

@@ -72,7 +72,7 @@ pub(super) async fn put(
         dry_run,
     }): Authorized<ChangeOptions>,
     State(state): State<ApiState>,
-    Extension(by): Extension<Actor>,
+    Extension(actor): Extension<Actor>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Answer {
@@ -88,7 +88,7 @@ pub(super) async fn put(
         dry_run,
         headers: &headers,
     };
-    let preview = Box::pin(update(&state, &by, &request)).await?;
+    let preview = Box::pin(update(&state, &actor, &request)).await?;
     let change = &preview.change;
     let current_id = if change.dry_run {
         &change.previous_id
@@ -121,7 +121,7 @@ fn operation_of(published: &Published, change: &TargetChange) -> Option<Operatio
 /// nothing has changed.
 pub(crate) async fn update(
     state: &ApiState,
-    by: &Actor,
+    actor: &Actor,
     request: &UpdateRequest<'_>,
 ) -> Result<ChangePreview, Refused> {
     let (headers, dry_run) = (request.headers, request.dry_run);
@@ -155,7 +155,7 @@ pub(crate) async fn update(
 
         let proposal =
             Box::pin(propose(state, &published, &current, request.options)).await?;
-        let mut undoes = None;
+        let mut undo_description = None;
         if proposal.kind == ProposalKind::Undo {
             let options = Vec::from_iter(
                 proposal
@@ -163,16 +163,16 @@ pub(crate) async fn update(
                     .iter()
                     .map(|change| change.option),
             );
-            undoes = Some(cancel::describe_undo(&published.state, &options));
+            undo_description = Some(cancel::describe_undo(&published.state, &options));
         }
         let decision =
             Box::pin(validate(state, &published, &current, proposal, dry_run)).await;
-        let permit =
-            decision.map_err(|refusals| refused_by_gate(undoes.clone(), &refusals))?;
+        let permit = decision
+            .map_err(|refusals| refused_by_gate(undo_description.clone(), &refusals))?;
         let mut preview =
             Box::pin(preview::build(state, &published, &permit, dry_run)).await?;
         preview.replaces_unreadable = replaces_unreadable;
-        preview.undoes = undoes;
+        preview.undoes = undo_description;
         if dry_run {
             return Ok(preview);
         }
@@ -180,7 +180,7 @@ pub(crate) async fn update(
             .backups
             .validate_options(&permit.configuration().options.backup)
             .await?;
-        match submit(state, by, &published, &permit).await? {
+        match submit(state, actor, &published, &permit).await? {
             Submission::Accepted => return Ok(preview),
             Submission::Overtaken(id) if headers.contains_key(header::IF_MATCH) => {
                 return Err(other_target(id));
@@ -205,11 +205,11 @@ fn refuse_on_dcos(state: &ApiState) -> Result<(), Refused> {
 
 /// Whether the `If-Match` header is absent or matches the current target.
 fn satisfies_if_match(headers: &HeaderMap, current_id: &TargetId) -> bool {
-    let mut wanted = headers.get_all(header::IF_MATCH).iter().peekable();
-    if wanted.peek().is_none() {
+    let mut if_match_values = headers.get_all(header::IF_MATCH).iter().peekable();
+    if if_match_values.peek().is_none() {
         return true;
     }
-    wanted
+    if_match_values
         .filter_map(|value| value.to_str().ok())
         .flat_map(|value| value.split(','))
         .map(str::trim)
@@ -226,32 +226,42 @@ async fn propose(
     current: &Configuration,
     requested: Requested<'_>,
 ) -> Result<Proposal, Refused> {
-    let (start, current) = (Arc::clone(&state.started), current.clone());
+    let (start_options, current) = (Arc::clone(&state.started), current.clone());
     let proposal = match requested {
-        Requested::Merge(sent) => {
+        Requested::Merge(options_file) => {
             let mut before_update = None;
-            if start.marathon.app.is_some() {
+            if start_options.marathon.app.is_some() {
                 before_update = cancel::options_before_update(state, published).await?;
             }
-            let sent = sent.to_vec();
-            let merged =
-                run_validation(move || proposals::merge(&start, &current, &sent)).await;
+            let options_file = options_file.to_vec();
+            let merged = run_validation(move || {
+                proposals::merge(&start_options, &current, &options_file)
+            })
+            .await;
             merged.map(|proposal| Proposal {
                 before_update,
                 ..proposal
             })
         }
-        Requested::Replace(sent) => {
-            let sent = sent.to_vec();
-            run_validation(move || proposals::replace(&start, &current, &sent)).await
+        Requested::Replace(options_file) => {
+            let options_file = options_file.to_vec();
+            run_validation(move || {
+                proposals::replace(&start_options, &current, &options_file)
+            })
+            .await
         }
         Requested::Cancel => {
-            let earlier = cancel::previous_options(state, published)
+            let previous_options = cancel::previous_options(state, published)
                 .await?
                 .to_string();
             let before_update = cancel::options_before_update(state, published).await?;
             Box::pin(run_validation(move || {
-                proposals::cancel(&start, &current, earlier.as_bytes(), before_update)
+                proposals::cancel(
+                    &start_options,
+                    &current,
+                    previous_options.as_bytes(),
+                    before_update,
+                )
             }))
             .await
         }
@@ -325,15 +335,15 @@ async fn run_validation<T: Send + 'static>(
 /// Stores the validated target, and asks the event loop to switch to it.
 pub(crate) async fn submit(
     state: &ApiState,
-    by: &Actor,
+    actor: &Actor,
     published: &Published,
     permit: &TargetPermit,
 ) -> Result<Submission, Refused> {
-    let (wanted, target) = (permit.configuration(), permit.target());
-    if StoredTarget::new(wanted, target.clone()).id() == published.target_id {
+    let (configuration, target) = (permit.configuration(), permit.target());
+    if StoredTarget::new(configuration, target.clone()).id() == published.target_id {
         return Ok(Submission::Accepted);
     }
-    let before = Model::new(
+    let model_before = Model::new(
         published.target_id.clone(),
         published.target.clone(),
         published.state.clone(),
@@ -341,12 +351,12 @@ pub(crate) async fn submit(
     let stored_permit = permit.clone();
     let (id, previous) = from_store(state, move |store| {
         let id = store.put_target(&stored_permit)?;
-        let previous = rollback::previous_targets(store, &before, &id)?;
+        let previous = rollback::previous_targets(store, &model_before, &id)?;
         Ok((id, previous))
     })
     .await?;
-    let mut changed = published.state.clone();
-    changed.change_target(
+    let mut changed_state = published.state.clone();
+    changed_state.change_target(
         id.clone(),
         previous.clone(),
         published.target.tls != target.tls,
@@ -362,7 +372,7 @@ pub(crate) async fn submit(
             .map(|change| change.option.to_owned())
             .collect(),
     };
-    match asking::ask_loop(state, by.clone(), command).await {
+    match asking::ask_loop(state, actor.clone(), command).await {
         Err(Refusal::Command(CommandRefusal::OtherTarget(id))) => {
             return Ok(Submission::Overtaken(id));
         }
@@ -370,16 +380,16 @@ pub(crate) async fn submit(
     };
     state
         .events
-        .note_options(permit.changes(), Some(by.clone()), clock::now());
+        .note_options(permit.changes(), Some(actor.clone()), clock::now());
     state
         .backups
-        .reconfigure(&wanted.options.backup, &wanted.given)
+        .reconfigure(&configuration.options.backup, &configuration.given)
         .await;
     // Record the options that this scheduler was started with as handled, even if they were
     // refused: the new target supersedes them.
     let given = state.started.given.to_json();
     from_store(state, move |store| store.put_start_options(&given)).await?;
-    let rollback = cancel::find_rollback(state, changed).await;
+    let rollback = cancel::find_rollback(state, changed_state).await;
     state.set_rollback(&rollback.unwrap_or(Rollback::Manual(ManualRollback::Unknown)));
     Ok(Submission::Accepted)
 }

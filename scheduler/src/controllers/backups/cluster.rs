@@ -71,11 +71,11 @@ impl Cluster for ManagedCluster {
         Arc::clone(view)
     }
 
-    fn changed<'a>(&'a self, seen: &'a Arc<ClusterView>) -> BoxFuture<'a, ()> {
+    fn changed<'a>(&'a self, last_view: &'a Arc<ClusterView>) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let mut published = self.published.clone();
             published.mark_unchanged();
-            while Arc::ptr_eq(&self.view(), seen) {
+            while Arc::ptr_eq(&self.view(), last_view) {
                 if published.changed().await.is_err() {
                     // The event loop has ended, so the view will never change again.
                     std::future::pending::<()>().await;
@@ -129,9 +129,9 @@ impl Cluster for ManagedCluster {
                 donors,
                 initiator,
             );
-            let (source, begun, reading) = begun.await?;
+            let (source, begun, read_guard) = begun.await?;
             let rest = stream::try_unfold(begun.stream, async |mut stream| {
-                Ok(stream.next().await?.map(|piece| (piece, stream)))
+                Ok(stream.next().await?.map(|chunk| (chunk, stream)))
             });
             Ok(MemberSnapshot {
                 source,
@@ -139,7 +139,7 @@ impl Cluster for ManagedCluster {
                 revision: begun.revision,
                 version: begun.version,
                 pieces: stream::iter([Ok(begun.first)]).chain(rest).boxed(),
-                defragmentation_guard: Box::new(reading),
+                defragmentation_guard: Box::new(read_guard),
             })
         })
     }
@@ -163,6 +163,7 @@ impl Cluster for ManagedCluster {
     }
 }
 
+/// A connection to one member, whose requests go through the scheduler's safety checks.
 struct CheckedMember(Connection);
 
 impl Member for CheckedMember {

@@ -37,14 +37,14 @@ pub(crate) async fn compare_large_databases(
             backups.forget_comparison();
             continue;
         }
-        let at = clock::monotonic_time();
-        let mut pause = RETRY_INTERVAL;
+        let started_at = clock::monotonic_time();
+        let mut delay = RETRY_INTERVAL;
         if let Ok(round) = backups
             .compare_members(published.status.health.healthy.iter().copied().collect())
             .await
         {
             if round.hashes.len() == published.status.health.serving.len() {
-                pause = COMPARE_INTERVAL;
+                delay = COMPARE_INTERVAL;
             }
             let hashes = round.hashes.into_iter().map(|(pod, (member_id, hash))| {
                 (
@@ -57,9 +57,12 @@ pub(crate) async fn compare_large_databases(
                 )
             });
             facts
-                .observe(at, Observation::Hashes(round.revision, hashes.collect()))
+                .observe(
+                    started_at,
+                    Observation::Hashes(round.revision, hashes.collect()),
+                )
                 .await;
         }
-        sleep(pause).await;
+        sleep(delay).await;
     }
 }

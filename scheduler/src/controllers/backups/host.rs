@@ -32,6 +32,7 @@ pub(crate) const STATE_KEY: &str = "backup-state";
 pub(crate) struct SchedulerHost {
     pub(crate) store: Arc<Store>,
     pub(crate) fence: Fence,
+    /// The backup service's entry in the state store.
     pub(crate) state: Entry<PersistedState>,
     pub(crate) secrets: SecretReader,
     /// The client of the Mesos master's operator API. It is set shortly after startup, once the
@@ -145,9 +146,9 @@ impl Host for SchedulerHost {
         if matches!(event.what, What::BackupFailed { .. }) {
             self.metrics.note_failed_backup();
         }
-        let mut new = NewEvent::of_service(event.what).because(event.why);
-        new.asked_by = event.asked_by.as_deref().map(Actor::named);
-        self.events.add(vec![new], clock::now());
+        let mut new_event = NewEvent::of_service(event.what).because(event.why);
+        new_event.asked_by = event.asked_by.as_deref().map(Actor::named);
+        self.events.add(vec![new_event], clock::now());
     }
 
     fn open_sandbox<'a>(

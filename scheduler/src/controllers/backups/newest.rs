@@ -44,9 +44,9 @@ impl Request {
     /// Returns what the planner needs at present, or `None` if it needs no list of backups.
     fn of(published: &Published, backups: &BackupService) -> Option<Self> {
         let state = &published.state;
-        let of_volumes = etcd_planner::clusters_to_compare(&published.model);
+        let volume_clusters = etcd_planner::clusters_to_compare(&published.model);
         let is_adopting = state.cluster().is_identity_unknown();
-        if of_volumes.is_none() && !is_adopting {
+        if volume_clusters.is_none() && !is_adopting {
             return None;
         }
         let current = state.known_cluster();
@@ -56,7 +56,7 @@ impl Request {
                 .adopted()
                 .is_some_and(|at| published.at.since(at) < ADOPTION_GRACE_PERIOD);
         if !is_just_adopted {
-            to_compare.extend(of_volumes.into_iter().flatten());
+            to_compare.extend(volume_clusters.into_iter().flatten());
         }
         Some(Request {
             current,
@@ -98,7 +98,7 @@ impl BackupPositionReporter {
         // it.
         self.send(&StoredBackups::Pending).await;
         let mut is_reading = false;
-        let mut answered: Option<(Instant, Request, Vec<BackupId>)> = None;
+        let mut last_read: Option<(Instant, Request, Vec<BackupId>)> = None;
         while !self.facts.is_closed() {
             sleep(POLL_INTERVAL).await;
             let published = Arc::clone(&self.published.borrow());
@@ -110,7 +110,7 @@ impl BackupPositionReporter {
                 // outage.
                 self.reported.send_replace(StoredBackups::Pending);
                 self.send(&StoredBackups::Pending).await;
-                answered = None;
+                last_read = None;
             }
             let Some(request) = request else {
                 continue;
@@ -124,7 +124,7 @@ impl BackupPositionReporter {
                         && *last_ids == ids
                         && at.elapsed() < REFRESH_INTERVAL
                 };
-            if answered.as_ref().is_some_and(is_current) {
+            if last_read.as_ref().is_some_and(is_current) {
                 continue;
             }
             match Box::pin(self.read(&request)).await {
@@ -139,7 +139,7 @@ impl BackupPositionReporter {
                         .await
                 }
             }
-            answered = Some((Instant::now(), request, ids));
+            last_read = Some((Instant::now(), request, ids));
         }
     }
 
@@ -202,8 +202,8 @@ impl BackupPositionReporter {
         self.report(StoredBackups::Listed(backups.clone())).await;
 
         for (backup, point) in backups.iter_mut().zip(points) {
-            let is_wanted = request.to_compare.contains(&backup.cluster_id);
-            if !is_wanted || is_growing(backup) || backup.position.is_some() {
+            let needs_position = request.to_compare.contains(&backup.cluster_id);
+            if !needs_position || is_growing(backup) || backup.position.is_some() {
                 continue;
             }
             (backup.position, backup.read_error) =
@@ -242,21 +242,21 @@ impl BackupPositionReporter {
 /// Returns the most advanced recovery point of each cluster.
 fn best_points(
     catalog: &Catalog,
-    current: Option<ClusterId>,
+    current_cluster: Option<ClusterId>,
 ) -> Vec<(StoredBackup, RecoveryPoint)> {
     let mut best = Vec::new();
     let mut points = catalog.best_of_each_cluster();
-    if let Some(current) = current {
+    if let Some(current_cluster) = current_cluster {
         // For the current cluster, use the recovery point that `restore latest` would restore.
-        let current = current.to_string();
-        points.retain(|(point, _)| point.base.cluster_id != current);
+        let current_cluster = current_cluster.to_string();
+        points.retain(|(point, _)| point.base.cluster_id != current_cluster);
     }
     for (point, served_at_ms) in points {
         if let Ok(cluster_id) = point.base.cluster_id.parse() {
             best.push((describe(cluster_id, &point, served_at_ms), point));
         }
     }
-    if let Some((cluster_id, latest)) = current.zip(catalog.newest_of_current()) {
+    if let Some((cluster_id, latest)) = current_cluster.zip(catalog.newest_of_current()) {
         // If a newer recovery point was skipped but its data may still exist, use that one. Reading
         // it either yields the error to report, or marks it as damaged.
         let point = match Latest::newest_repairable(&latest.skipped) {

@@ -155,23 +155,27 @@ pub(crate) async fn confirm_saved_volumes(
     backups: &BackupService,
     published: &PublishedReceiver,
 ) -> bool {
-    let saved = saved_backups(&published.borrow());
-    if saved.is_empty() {
+    let saved_ids = saved_backups(&published.borrow());
+    if saved_ids.is_empty() {
         return true;
     }
     // If the store is slow, the previous listing is used. That is safe, because a deletion needs a
     // fresh proof in any case.
     let _ = timeout(CONFIRM_TIMEOUT, backups.refresh()).await;
-    let mut defects = backups.statuses(saved.iter());
+    let mut defects = backups.statuses(saved_ids.iter());
     defects.retain(|_, status| !matches!(status, BackupStatus::Restorable(_)));
     // Wait until `ProofReporter` has reported the defects to the planner, and the published state
     // reflects them.
-    let is_known = |published: &Arc<Published>| {
+    let reflects_defects = |published: &Arc<Published>| {
         saved_backups(published)
             .iter()
             .all(|id| !defects.contains_key(id))
     };
-    let _ = timeout(CONFIRM_TIMEOUT, published.clone().wait_for(is_known)).await;
+    let _ = timeout(
+        CONFIRM_TIMEOUT,
+        published.clone().wait_for(reflects_defects),
+    )
+    .await;
     defects.is_empty()
 }
 

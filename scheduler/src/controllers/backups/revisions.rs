@@ -32,27 +32,30 @@ pub(crate) async fn watch_revisions(
     published: PublishedReceiver,
 ) {
     let mut reader = RevisionReader::default();
-    let mut read_at: Option<Instant> = None;
+    let mut last_read_at: Option<Instant> = None;
     loop {
         sleep(INTERVAL).await;
         let published = published.borrow().clone();
         let is_filling = database_usage(&published).any(|it| it.in_use >= it.quota / 2);
-        let is_due = is_filling || read_at.is_none_or(|at| at.elapsed() >= IDLE_INTERVAL);
+        let is_due =
+            is_filling || last_read_at.is_none_or(|at| at.elapsed() >= IDLE_INTERVAL);
         if published.target.keeps_history || !is_due {
             continue;
         }
-        let at = clock::monotonic_time();
+        let started_at = clock::monotonic_time();
         match Box::pin(reader.read(&client, &published)).await {
             Ok(None) => continue,
             Ok(Some(revisions)) => {
                 let reading = history_reading(&backups.facts(), revisions);
-                client.report(at, Observation::History(reading)).await;
+                client
+                    .report(started_at, Observation::History(reading))
+                    .await;
             }
             // A debug message is enough, since the probes already report a member that does not
             // respond.
             Err(error) => debug!(%error, "cannot read etcd's revisions"),
         }
-        read_at = Some(Instant::now());
+        last_read_at = Some(Instant::now());
     }
 }
 

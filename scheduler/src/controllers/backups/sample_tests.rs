@@ -60,7 +60,7 @@ fn what_1_7_0_has_pinned_stays_pinned() {
     let state = State::with("entries/backup-pins.json");
     let store = state.open();
     store.upgrade_backup_state(0).unwrap();
-    let held: Vec<BackupPin> =
+    let pins: Vec<BackupPin> =
         from_value(read(&store)["pins"]["unwritten"].take()).unwrap();
     let mut expected = [
         BackupPin::new(
@@ -72,7 +72,7 @@ fn what_1_7_0_has_pinned_stays_pinned() {
         BackupPin::new(BACKUP_OF_VOLUME, PinReason::RetainedVolume, None),
     ];
     expected.sort();
-    assert_eq!(held, expected);
+    assert_eq!(pins, expected);
 }
 
 #[test]

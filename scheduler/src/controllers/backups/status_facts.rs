@@ -68,7 +68,7 @@ fn newer_safety_backup(backups: &BackupFacts, published: &Published) -> Option<S
         .backups
         .iter()
         .map(|entry| &entry.manifest);
-    let safety = manifests
+    let safety_backup = manifests
         .filter(|backup| {
             BackupKind::of(backup) == BackupKind::Safety
                 && backup.cluster_id != cluster_id
@@ -81,14 +81,14 @@ fn newer_safety_backup(backups: &BackupFacts, published: &Published) -> Option<S
         .iter()
         .map(|entry| &entry.manifest);
     let is_repeat = others.any(|other| {
-        other.cluster_id == safety.cluster_id
+        other.cluster_id == safety_backup.cluster_id
             && other.ended_at_ms < restore.since.0
-            && other.revision >= safety.revision
+            && other.revision >= safety_backup.revision
     });
     let is_merged = backups.prefix_restore.as_ref().is_some_and(|merge| {
-        merge.state == PartialState::Complete && merge.order.backup == safety.id
+        merge.state == PartialState::Complete && merge.order.backup == safety_backup.id
     });
-    (!is_repeat && !is_merged).then(|| safety.id.clone())
+    (!is_repeat && !is_merged).then(|| safety_backup.id.clone())
 }
 
 fn unfinished(restore: &PartialRestore) -> Option<PrefixRestoreFacts> {

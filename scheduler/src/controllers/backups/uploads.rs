@@ -31,11 +31,11 @@ impl ExpectedUpload {
         let (pod, etcd_version, data) =
             if let Some(slot) = state.slot_with(export.volume.id()) {
                 let config = state.slots()[slot].last_launch_config();
-                let by = replaced_by(state, export);
+                let replacement = replaced_by(state, export);
                 (
                     slot,
                     config.and_then(|config| config.program.version),
-                    VolumeData::Replaced { by },
+                    VolumeData::Replaced { by: replacement },
                 )
             } else {
                 let host = export.volume.placement().hostname.to_string();
@@ -127,10 +127,11 @@ mod tests {
             &store,
             samples::published(&samples::healthy_model()),
         );
-        let whole = database(30, 10, false);
-        for (data, is_saved) in
-            [(whole[..whole.len() / 2].to_vec(), false), (whole, true)]
-        {
+        let full_database = database(30, 10, false);
+        for (data, is_saved) in [
+            (full_database[..full_database.len() / 2].to_vec(), false),
+            (full_database, true),
+        ] {
             let expected = ExpectedUpload {
                 secret: "secret".to_owned(),
                 is_database_only: false,

@@ -122,8 +122,8 @@ fn etcd(published: &Published) -> EtcdSettings {
 /// Returns the IDs of the backups that hold the data of retained volumes, which no pod uses any
 /// more.
 fn volume_backups(published: &Published) -> BTreeSet<String> {
-    let left = published.volumes.iter().filter(|row| row.slot.is_none());
-    let copies = left.flat_map(|row| &row.volume.contents().copies);
+    let retained = published.volumes.iter().filter(|row| row.slot.is_none());
+    let copies = retained.flat_map(|row| &row.volume.contents().copies);
     // Skips copies that no executor has reported and that were not saved. A former voter's host may
     // never return, and its copy must not pin the safety backup of its cluster forever.
     copies

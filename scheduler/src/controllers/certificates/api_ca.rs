@@ -31,7 +31,7 @@ pub(crate) async fn issue(
 /// Returns the DNS names and IP addresses (subject alternative names) of the certificate in `file`,
 /// or an empty list if the certificate cannot be read.
 pub(crate) fn names_in(file: &Path) -> Vec<String> {
-    let text = |name: &GeneralName<'_>| match *name {
+    let name_to_string = |name: &GeneralName<'_>| match *name {
         GeneralName::DNSName(name) => Some(name.to_owned()),
         GeneralName::IPAddress(bytes) => {
             let address = <[u8; 4]>::try_from(bytes)
@@ -51,7 +51,7 @@ pub(crate) fn names_in(file: &Path) -> Vec<String> {
                     .value
                     .general_names
                     .iter()
-                    .filter_map(text)
+                    .filter_map(name_to_string)
                     .collect(),
             )
         },

@@ -23,16 +23,16 @@ pub(super) fn earliest_expiry_ms(certificates: &[String]) -> Option<u64> {
 /// Returns the certificate that expires first, if it has expired or expires in less than
 /// `RENEWAL_DAYS` days.
 pub(crate) fn expires_soon(certificates: &[String]) -> Option<Expiry> {
-    let read = |it: &String| {
+    let expiry_and_subject = |it: &String| {
         reading::read(it, |it| (it.validity().not_after, it.subject().to_string()))
     };
-    let (until, name) = certificates.iter().filter_map(read).min()?;
-    let left = until.timestamp() - ASN1Time::now().timestamp();
-    if left <= 0 {
-        let at = until.to_string();
+    let (not_after, name) = certificates.iter().filter_map(expiry_and_subject).min()?;
+    let seconds_left = not_after.timestamp() - ASN1Time::now().timestamp();
+    if seconds_left <= 0 {
+        let at = not_after.to_string();
         return Some(Expiry::Expired { name, at });
     }
-    let days = (left / DAY).unsigned_abs();
+    let days = (seconds_left / DAY).unsigned_abs();
     (days < RENEWAL_DAYS).then_some(Expiry::Soon { name, days })
 }
 
@@ -60,19 +60,19 @@ mod tests {
             certificate("soon", 20),
             certificate("gone", -1),
         );
-        let found = |certificates: &[&String]| {
+        let expiry_message = |certificates: &[&String]| {
             let certificates: Vec<String> =
                 certificates.iter().copied().cloned().collect();
             expires_soon(&certificates)
                 .map(|expiry| expiry.to_string())
                 .unwrap_or_default()
         };
-        assert_eq!(found(&[&late]), "");
+        assert_eq!(expiry_message(&[&late]), "");
         assert_eq!(
-            found(&[&late, &soon]),
+            expiry_message(&[&late, &soon]),
             "certificate CN=soon expires in 20 days"
         );
-        let gone = found(&[&late, &gone, &soon]);
+        let gone = expiry_message(&[&late, &gone, &soon]);
         assert!(
             gone.starts_with("certificate CN=gone has expired ("),
             "{gone}"

@@ -18,9 +18,16 @@ use crate::state::published::Published;
 impl Certificates {
     /// Whether `scheduler.client_ca` contains a CA of etcd's clients, or the issuer of such a CA.
     /// If so, etcd's clients can also authenticate to the scheduler's API.
-    pub(crate) fn shares_client_ca(&self, numbers: &Authority, api: &Tls) -> bool {
-        let trusted: BTreeSet<Vec<u8>> =
-            api.client_cas().iter().map(|pem| name_of(pem)).collect();
+    pub(crate) fn shares_client_ca(
+        &self,
+        ca_generations: &Authority,
+        api_tls: &Tls,
+    ) -> bool {
+        let trusted: BTreeSet<Vec<u8>> = api_tls
+            .client_cas()
+            .iter()
+            .map(|pem| name_of(pem))
+            .collect();
         let is_trusted = |pem: &String| {
             let issuer =
                 reading::read(pem, |certificate| certificate.issuer().as_raw().to_vec());
@@ -29,7 +36,7 @@ impl Certificates {
         };
         !trusted.is_empty()
             && self
-                .for_clients(numbers)
+                .for_clients(ca_generations)
                 .is_ok_and(|cas| reading::certificates_in(&cas).iter().any(is_trusted))
     }
 

@@ -42,29 +42,26 @@ impl IssuanceCheck {
         is_retry_due: bool,
     ) {
         let placements = state.slots().values().filter_map(|pod| pod.placement());
-        let mut reached_at: Vec<String> =
+        let mut addresses: Vec<String> =
             placements.map(|it| it.address.clone()).collect();
         // Includes a DNS name, because a CA can have name constraints. Every member's certificate
         // has the name `localhost`.
-        reached_at.push("localhost".to_owned());
-        let inputs = Some((state.authority().clone(), reached_at.clone()));
+        addresses.push("localhost".to_owned());
+        let inputs = Some((state.authority().clone(), addresses.clone()));
         if inputs != self.inputs || (is_retry_due && self.why.is_some()) {
-            let tried = certificates
-                .issue_test_certificates(state, reached_at)
-                .await;
-            self.why = tried.err().map(|why| why.to_string());
+            let result = certificates.issue_test_certificates(state, addresses).await;
+            self.why = result.err().map(|why| why.to_string());
             self.inputs = inputs;
         }
     }
 }
 
 impl Certificates {
-    /// Issues and verifies member certificates for the addresses `reached_at`, and then discards
-    /// them.
+    /// Issues and verifies member certificates for `addresses`, and then discards them.
     async fn issue_test_certificates(
         &self,
         state: &PersistedState,
-        reached_at: Vec<String>,
+        addresses: Vec<String>,
     ) -> Result<(), CertificateError> {
         if self.signer == Signer::Members {
             return Ok(());
@@ -76,14 +73,14 @@ impl Certificates {
             now_ms: 0,
             signing_request: authorities::request(&KeyPair::generate()?)?,
         };
-        let wanted = Wanted {
+        let issuance = Wanted {
             numbers: state.authority().clone(),
-            reached_at,
+            reached_at: addresses,
             extra_names: Vec::new(),
             executor: String::new(),
             request,
         };
-        self.certificates_for(&wanted).await.map(drop)
+        self.certificates_for(&issuance).await.map(drop)
     }
 }
 
@@ -103,23 +100,23 @@ pub(super) fn check(issued: &ForMember) -> Result<(), CertificateError> {
         .map_err(|why| CertificateError::Refused(why.to_string()))
 }
 
-fn verify_as_server(presented: &str, trusted: &str) -> Result<(), Error> {
-    let (own, others) = chain(presented)?;
+fn verify_as_server(chain_pem: &str, ca_pem: &str) -> Result<(), Error> {
+    let (leaf, intermediates) = chain(chain_pem)?;
     verify_server_cert_signed_by_trust_anchor(
-        &ParsedCertificate::try_from(&own)?,
-        &roots(trusted),
-        &others,
+        &ParsedCertificate::try_from(&leaf)?,
+        &roots(ca_pem),
+        &intermediates,
         UnixTime::now(),
         default_provider().signature_verification_algorithms.all,
     )
 }
 
-fn verify_as_client(presented: &str, trusted: &str) -> Result<(), Error> {
-    let (own, others) = chain(presented)?;
-    let (roots, provider) = (Arc::new(roots(trusted)), Arc::new(default_provider()));
+fn verify_as_client(chain_pem: &str, ca_pem: &str) -> Result<(), Error> {
+    let (leaf, intermediates) = chain(chain_pem)?;
+    let (roots, provider) = (Arc::new(roots(ca_pem)), Arc::new(default_provider()));
     let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider).build();
     let verifier = verifier.map_err(|why| Error::General(why.to_string()))?;
-    let accepted = verifier.verify_client_cert(&own, &others, UnixTime::now());
+    let accepted = verifier.verify_client_cert(&leaf, &intermediates, UnixTime::now());
     accepted.map(drop)
 }
 

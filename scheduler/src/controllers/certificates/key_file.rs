@@ -28,15 +28,15 @@ fn is_valid(line: &[u8]) -> bool {
 /// Returns the keys in a key file when none is known beforehand, as at a first start or after the
 /// state was lost. The list is never empty.
 pub(super) fn initial_keys(file: &[u8]) -> Result<Vec<Key>, CertificateError> {
-    let whole = file.trim_ascii();
+    let trimmed_file = file.trim_ascii();
     let length: usize = lines(file).map(|line| line.len() + 1).sum();
     if length > 0 && lines(file).all(is_valid) {
         Ok(lines(file).map(Key::from).collect())
     } else if length > MIN_KEY_BYTES
-        || is_valid(whole)
-        || std::str::from_utf8(whole).is_err()
+        || is_valid(trimmed_file)
+        || std::str::from_utf8(trimmed_file).is_err()
     {
-        Ok(vec![whole.to_vec()])
+        Ok(vec![trimmed_file.to_vec()])
     } else {
         Err(CertificateError::ShortKey(
             "apart from comments, the key".to_owned(),
@@ -44,11 +44,14 @@ pub(super) fn initial_keys(file: &[u8]) -> Result<Vec<Key>, CertificateError> {
     }
 }
 
-/// Returns the keys in a key file, beginning with the `known` keys that it still contains. Fails if
-/// the file contains none of the `known` keys, so the list is never empty.
-pub(super) fn keys(file: &[u8], known: &[Key]) -> Result<Vec<Key>, CertificateError> {
+/// Returns the keys in a key file, beginning with the `keys_in_use` that it still contains. Fails
+/// if the file contains none of the `keys_in_use`, so the list is never empty.
+pub(super) fn keys(
+    file: &[u8],
+    keys_in_use: &[Key],
+) -> Result<Vec<Key>, CertificateError> {
     let candidates = candidate_keys(file);
-    let mut keys: Vec<Key> = known
+    let mut keys: Vec<Key> = keys_in_use
         .iter()
         .filter(|key| candidates.contains(&key.as_slice()))
         .cloned()
@@ -61,10 +64,14 @@ pub(super) fn keys(file: &[u8], known: &[Key]) -> Result<Vec<Key>, CertificateEr
             .flat_map(|key| lines(key))
             .any(|part| part == *line)
     };
-    let all: Vec<&[u8]> = lines(file).collect();
-    let (above, below) =
-        all.split_at(all.iter().position(is_in_key).unwrap_or(all.len()));
-    let mut added: Vec<&[u8]> = below
+    let all_lines: Vec<&[u8]> = lines(file).collect();
+    let (lines_above, lines_below) = all_lines.split_at(
+        all_lines
+            .iter()
+            .position(is_in_key)
+            .unwrap_or(all_lines.len()),
+    );
+    let mut added: Vec<&[u8]> = lines_below
         .iter()
         .copied()
         .filter(|line| !is_in_key(line))
@@ -76,12 +83,16 @@ pub(super) fn keys(file: &[u8], known: &[Key]) -> Result<Vec<Key>, CertificateEr
     }
     // The lines above the known key are keys only if all of them are valid. Otherwise they are the
     // remains of a retired multi-line key.
-    if above.iter().copied().all(is_valid) {
-        added.extend(above);
+    if lines_above.iter().copied().all(is_valid) {
+        added.extend(lines_above);
     }
     // If the file has only one key line, the key in use may be that line together with the
     // comments. Adding the line as a key of its own lets an operator edit the comments.
-    added.extend(all.iter().filter(|line| all.len() == 1 && is_valid(line)));
+    added.extend(
+        all_lines
+            .iter()
+            .filter(|line| all_lines.len() == 1 && is_valid(line)),
+    );
     for line in added {
         if !keys.iter().any(|key| key == line) {
             keys.push(line.to_vec());
@@ -107,7 +118,7 @@ mod tests {
 
     #[test]
     fn comments_are_no_keys_unless_they_are_in_use() {
-        for (file, known, expected) in [
+        for (file, key_in_use, expected) in [
             ("C\nA\r\n\nC", None, &["A"][..]),
             ("A\nB", None, &["A", "B"]),
             ("P\n", None, &["P"]),
@@ -123,8 +134,8 @@ mod tests {
             ("A\n// C", Some("A"), &[]),
             ("AB", Some("A"), &[]),
         ] {
-            let found = match known {
-                Some(known) => keys(&expand(file), &[expand(known)]),
+            let found = match key_in_use {
+                Some(key_in_use) => keys(&expand(file), &[expand(key_in_use)]),
                 None => initial_keys(&expand(file)),
             };
             assert_eq!(

@@ -54,8 +54,8 @@ impl Certificates {
         &self,
         standbys: &[StandbyReport],
     ) -> Result<Option<CredentialProblem>, CertificateError> {
-        let in_use = self.sealing.in_use();
-        if in_use.is_empty() {
+        let keys_in_use = self.sealing.in_use();
+        if keys_in_use.is_empty() {
             return Ok(None);
         }
         let mut keys = self.sealing.keys_in_file()?;
@@ -65,7 +65,7 @@ impl Certificates {
         };
         let can_retire = standbys.iter().all(has_a_key);
         if !can_retire {
-            let retired: Vec<_> = in_use
+            let retired: Vec<_> = keys_in_use
                 .iter()
                 .filter(|key| !keys.contains(key))
                 .cloned()
@@ -74,7 +74,7 @@ impl Certificates {
         }
         // Also compares the number of ciphertexts, because a key that was removed from the file
         // while no scheduler ran still has a stored ciphertext.
-        if keys != in_use || can_retire && self.opened().ciphertexts != keys.len() {
+        if keys != keys_in_use || can_retire && self.opened().ciphertexts != keys.len() {
             let encrypted = sealing::encrypt(
                 &self.sealing.open(&self.store.encrypted_cas()?)?,
                 &keys,

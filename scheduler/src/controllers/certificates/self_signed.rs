@@ -58,9 +58,9 @@ impl Certificates {
     /// not known yet.
     pub(super) async fn trust_members(&self, published: &Published) {
         let fetches: JoinSet<_> = self.untrusted(published).map(fetch).collect();
-        let found: Vec<_> = fetches.join_all().await.into_iter().flatten().collect();
-        if !found.is_empty()
-            && let Err(error) = self.trust(found)
+        let fetched: Vec<_> = fetches.join_all().await.into_iter().flatten().collect();
+        if !fetched.is_empty()
+            && let Err(error) = self.trust(fetched)
         {
             warn!(%error, "cannot trust the members' self-signed certificates");
         }
@@ -76,18 +76,18 @@ impl Certificates {
         })
     }
 
-    /// Adds the `found` certificates to the trusted ones, and rewrites the CA file that the
+    /// Adds the `fetched` certificates to the trusted ones, and rewrites the CA file that the
     /// scheduler uses for its own calls to etcd.
-    fn trust(&self, found: Vec<(Ports, String)>) -> Result<(), CertificateError> {
+    fn trust(&self, fetched: Vec<(Ports, String)>) -> Result<(), CertificateError> {
         // Without this lock, a concurrent call could overwrite a newer certificate bundle with an
         // older one.
         let _one_at_a_time = self.opening.lock();
-        let found = found
+        let fetched = fetched
             .into_iter()
             .map(|(ports, pem)| (ports.pod, (ports.executor, pem)));
-        self.change(|opened| opened.self_signed.extend(found));
-        let all = self.for_clients(&Authority::default())?;
-        write(&self.state_dir.join(OWN_FILES[0]), &all)
+        self.change(|opened| opened.self_signed.extend(fetched));
+        let bundle = self.for_clients(&Authority::default())?;
+        write(&self.state_dir.join(OWN_FILES[0]), &bundle)
     }
 }
 

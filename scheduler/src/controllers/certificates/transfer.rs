@@ -19,6 +19,7 @@ pub(crate) async fn provided_keys(options: &Options) -> Vec<Key> {
 }
 
 impl Certificates {
+    /// Whether an operator has provided the key that encrypts the CAs.
     pub(crate) fn has_provided_key(&self) -> bool {
         self.sealing.is_provided()
     }
@@ -62,13 +63,13 @@ impl Certificates {
     pub(crate) fn import(
         &self,
         cas: &KeptAuthorities,
-        numbers: &Authority,
+        ca_generations: &Authority,
     ) -> Result<(), CertificateError> {
         let one_at_a_time = self.opening.lock();
         self.sealing.set_in_use(self.sealing.initial_keys()?);
         self.store.put_encrypted_cas(self.sealing.seal(cas)?)?;
         self.change(|opened| opened.key_problem = None);
         drop(one_at_a_time);
-        self.open(numbers)
+        self.open(ca_generations)
     }
 }

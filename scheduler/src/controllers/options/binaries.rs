@@ -57,21 +57,22 @@ fn executor_path(options: &Options) -> Result<PathBuf, Unusable> {
     if let Some(executor) = &options.scheduler.executor {
         return Ok(executor.clone());
     }
-    let own = std::env::current_exe().ok();
-    let beside = own.and_then(|own| Some(own.parent()?.join(EXECUTOR_FILE)));
+    let scheduler_path = std::env::current_exe().ok();
+    let sibling_path =
+        scheduler_path.and_then(|path| Some(path.parent()?.join(EXECUTOR_FILE)));
     let why = "agents fetch the executor from the scheduler";
-    beside.ok_or_else(|| Unusable::new("scheduler.executor", NOT_SET, why))
+    sibling_path.ok_or_else(|| Unusable::new("scheduler.executor", NOT_SET, why))
 }
 
 /// Copies the binaries that this scheduler process serves to agents. Runs the copy of etcd to find
 /// out its version.
 pub(crate) async fn open(
     options: &Options,
-    package: &[PackageEtcd],
+    package_etcds: &[PackageEtcd],
     history: &EtcdHistory,
 ) -> Result<(Artifacts, Binaries), BinaryError> {
     let executor = executor_source(options)?;
-    let selection = etcd_releases::select(options, package, history).await?;
+    let selection = etcd_releases::select(options, package_etcds, history).await?;
     let artifacts = Artifacts::open(
         &executor,
         &selection.release.source,
@@ -87,11 +88,11 @@ pub(crate) async fn open(
 /// them. Runs the etcd in `scheduler.etcd_dir` to find out its version.
 pub(crate) async fn preview_binaries(
     options: &Options,
-    package: &[PackageEtcd],
+    package_etcds: &[PackageEtcd],
     history: &EtcdHistory,
 ) -> Result<Binaries, BinaryError> {
     let executor = executor_source(options)?;
-    let mut selection = etcd_releases::select(options, package, history).await?;
+    let mut selection = etcd_releases::select(options, package_etcds, history).await?;
     selection.refusal = selection
         .refusal
         .or_else(|| missing_copy(options, &selection.release));
@@ -107,7 +108,7 @@ pub(crate) async fn preview_binaries(
 pub(crate) async fn requested(
     current: &Configuration,
     proposal: &Proposal,
-    (package, state): (&[PackageEtcd], &PersistedState),
+    (package_etcds, state): (&[PackageEtcd], &PersistedState),
     artifacts: &Arc<Artifacts>,
     dry_run: bool,
 ) -> Binaries {
@@ -123,7 +124,15 @@ pub(crate) async fn requested(
         return Binaries::unchanged(current);
     };
     let history = EtcdHistory::new(Some(current.clone()), state);
-    match read_etcds(&proposal.options, package, &history, artifacts, dry_run).await {
+    match read_etcds(
+        &proposal.options,
+        package_etcds,
+        &history,
+        artifacts,
+        dry_run,
+    )
+    .await
+    {
         Ok(mut binaries) => {
             binaries
                 .programs
@@ -148,19 +157,20 @@ pub(crate) async fn requested(
 
 async fn read_etcds(
     options: &Options,
-    package: &[PackageEtcd],
+    package_etcds: &[PackageEtcd],
     history: &EtcdHistory,
     artifacts: &Arc<Artifacts>,
     dry_run: bool,
 ) -> Result<Binaries, String> {
-    let selection = etcd_releases::select(options, package, history)
+    let selection = etcd_releases::select(options, package_etcds, history)
         .await
         .map_err(|unusable| unusable.why)?;
-    let mut all = sources(&selection.steps);
-    all.push(selection.release.source.clone());
+    let mut all_sources = sources(&selection.steps);
+    all_sources.push(selection.release.source.clone());
     let artifacts = Arc::clone(artifacts);
     let added =
-        tokio::task::spawn_blocking(move || artifacts.add_etcds(&all, dry_run)).await;
+        tokio::task::spawn_blocking(move || artifacts.add_etcds(&all_sources, dry_run))
+            .await;
     let mut steps = added
         .map_err(|error| error.to_string())?
         .map_err(|error| error.to_string())?;
@@ -277,17 +287,17 @@ mod tests {
     fn the_program_itself_knows_best() {
         #[track_caller]
         fn check(
-            asked: Option<Result<&str, &str>>,
+            reported: Option<Result<&str, &str>>,
             configured: Option<&str>,
             expected: (Option<&str>, bool),
         ) {
-            let asked = asked.map(|asked| {
-                let version = asked.map(|text| EtcdVersion::parse(text).unwrap());
+            let reported = reported.map(|reported| {
+                let version = reported.map(|text| EtcdVersion::parse(text).unwrap());
                 version.map_err(str::to_owned)
             });
             let served = with_version(
                 samples::target().program,
-                asked,
+                reported,
                 configured.and_then(EtcdVersion::parse),
             );
             let version = served.programs.version.map(|it| it.to_string());

@@ -44,18 +44,18 @@ pub(crate) async fn describe_impact(
             impact.push(text);
         }
     }
-    let replaced = |pod| {
+    let is_replaced = |pod| {
         rollout
             .members
             .iter()
             .any(|member| member.pod == pod && member.is_replaced)
     };
-    let retired = addresses(published, |pod| {
-        replaced(pod) && has_client_port(published, pod, target)
+    let retired_addresses = addresses(published, |pod| {
+        is_replaced(pod) && has_client_port(published, pod, target)
     });
-    if !retired.is_empty() {
+    if !retired_addresses.is_empty() {
         impact.push(format!(
-            "These addresses may go away: {retired}. {NEW_ENDPOINTS_ADVICE}"
+            "These addresses may go away: {retired_addresses}. {NEW_ENDPOINTS_ADVICE}"
         ));
     }
     let gets_new_member = !rollout.added.is_empty()
@@ -100,7 +100,7 @@ fn affects_members(change: &Change, target: &Target, published: &Published) -> b
 }
 
 fn tls_impact(target: &Target, rollout: &Rollout) -> String {
-    let (need, old_scheme) = if target.tls.has_certificates() {
+    let (requirement, old_scheme) = if target.tls.has_certificates() {
         (
             "Clients need https and the output of `tls authority`; most need a restart for it.",
             "http",
@@ -115,24 +115,27 @@ fn tls_impact(target: &Target, rollout: &Rollout) -> String {
         .prerequisites
         .contains(&Prerequisite::ClientApproval)
     {
-        format!("{need} {old_scheme} works until you run `plan resume switch-tls`.")
+        format!(
+            "{requirement} {old_scheme} works until you run `plan resume switch-tls`."
+        )
     } else {
-        need.to_owned()
+        requirement.to_owned()
     }
 }
 
 fn client_port_impact(target: &Target, published: &Published) -> Option<String> {
-    let retired = addresses(published, |pod| !has_client_port(published, pod, target));
-    if retired.is_empty() {
+    let retired_addresses =
+        addresses(published, |pod| !has_client_port(published, pod, target));
+    if retired_addresses.is_empty() {
         return None;
     }
-    let which = if retired == addresses(published, |_| true) {
+    let which = if retired_addresses == addresses(published, |_| true) {
         "All"
     } else {
         "These"
     };
     Some(format!(
-        "{which} addresses go away: {retired}. {NEW_ENDPOINTS_ADVICE}"
+        "{which} addresses go away: {retired_addresses}. {NEW_ENDPOINTS_ADVICE}"
     ))
 }
 
@@ -247,14 +250,14 @@ fn describe_scale_in_blockers(published: &Published, count: u64) -> String {
 }
 
 fn authentication_impact(users: Option<Vec<(String, bool)>>) -> String {
-    let names = |wanted: bool| {
+    let user_names = |with_access: bool| {
         let users = users
             .iter()
             .flatten()
-            .filter(|(_, has_access)| *has_access == wanted);
+            .filter(|(_, has_access)| *has_access == with_access);
         users.map(|it| it.0.as_str()).collect::<Vec<_>>().join(", ")
     };
-    let finding = match (names(true), names(false)) {
+    let finding = match (user_names(true), user_names(false)) {
         _ if users.is_none() => "The users cannot be read now.".to_owned(),
         (_, denied) if !denied.is_empty() => {
             format!("WARNING: these users have no role with a permission: {denied}.")

@@ -73,11 +73,11 @@ impl Release {
     /// name such as `3.6.18` or `etcd-v3.6.18-linux-amd64`.
     async fn in_subdirectory(directory: PathBuf) -> Self {
         let name = directory.file_name().unwrap_or_default().to_string_lossy();
-        let of_name = name
+        let version_from_name = name
             .split('-')
             .find_map(|word| EtcdVersion::parse(word.trim_start_matches('v')));
         Release {
-            version: version_in(&directory).await.or(of_name),
+            version: version_in(&directory).await.or(version_from_name),
             source: EtcdSource::Directory(directory),
         }
     }
@@ -180,20 +180,20 @@ impl EtcdHistory {
         self.find(pattern)
     }
 
-    /// Returns the intermediate releases of the running upgrade to the version `to`, or `None` if
-    /// no such upgrade is running. The steps are not planned again, because the members' versions
-    /// do not show whether the last step has proved healthy.
+    /// Returns the intermediate releases of the running upgrade to the version `final_version`, or
+    /// `None` if no such upgrade is running. The steps are not planned again, because the members'
+    /// versions do not show whether the last step has proved healthy.
     fn steps_in_progress(
         &self,
-        to: EtcdVersion,
+        final_version: EtcdVersion,
         available: &AvailableReleases,
     ) -> Option<Vec<Release>> {
         let current = self.current.as_ref()?;
         let is_finished = self
             .running
             .iter()
-            .all(|programs| programs.version == Some(to));
-        if current.programs.version != Some(to)
+            .all(|programs| programs.version == Some(final_version));
+        if current.programs.version != Some(final_version)
             || current.etcd_steps.is_empty()
             || is_finished
         {
@@ -220,8 +220,8 @@ struct AvailableReleases {
 }
 
 impl AvailableReleases {
-    fn in_package(package: &[PackageEtcd]) -> Self {
-        let mut releases = package.iter().map(|etcd| Release {
+    fn in_package(package_etcds: &[PackageEtcd]) -> Self {
+        let mut releases = package_etcds.iter().map(|etcd| Release {
             version: Some(etcd.version),
             source: EtcdSource::Archive(etcd.archive.clone()),
         });
@@ -237,7 +237,7 @@ impl AvailableReleases {
     /// (`has_preference`) or `directory` itself has no etcd.
     async fn in_directory(directory: &Path, has_preference: bool) -> Self {
         let has_etcd = |directory: &Path| directory.join(ETCD_FILES[0]).is_file();
-        let mut own = Release {
+        let mut top_level_release = Release {
             version: None,
             source: EtcdSource::Directory(directory.to_owned()),
         };
@@ -256,9 +256,10 @@ impl AvailableReleases {
             }
         }
         if has_preference && has_etcd(directory) {
-            own.version = version_in(directory).await;
+            top_level_release.version = version_in(directory).await;
         }
-        let default = (has_etcd(directory) || others.is_empty()).then_some(own);
+        let default =
+            (has_etcd(directory) || others.is_empty()).then_some(top_level_release);
         AvailableReleases {
             default,
             others,
@@ -309,7 +310,7 @@ impl AvailableReleases {
 /// Fails if the options name no source of etcd at all, or name an archive without a valid checksum.
 pub(super) async fn select(
     options: &Options,
-    package: &[PackageEtcd],
+    package_etcds: &[PackageEtcd],
     history: &EtcdHistory,
 ) -> Result<Selection, Unusable> {
     let etcd = &options.etcd;
@@ -331,7 +332,7 @@ pub(super) async fn select(
             }
             .into());
         }
-        (None, ..) => AvailableReleases::in_package(package),
+        (None, ..) => AvailableReleases::in_package(package_etcds),
     };
     choose(options, &available, history).ok_or_else(|| {
         Unusable::new("scheduler.etcd_dir", NOT_SET, "agents fetch etcd from it")
@@ -344,7 +345,7 @@ fn choose(
     available: &AvailableReleases,
     history: &EtcdHistory,
 ) -> Option<Selection> {
-    let any = available.all().last()?.clone();
+    let placeholder = available.all().last()?.clone();
     let default = || default_release(options, available, history);
     let version = &options.etcd.version;
     let selection = match (version, v2_release(options, available, history)) {
@@ -371,7 +372,7 @@ fn choose(
                 to,
                 reason,
             }),
-            ..any.into()
+            ..placeholder.into()
         }
     }))
 }
@@ -396,12 +397,12 @@ fn default_release(
         .current
         .as_ref()
         .and_then(|current| current.programs.version);
-    let only = versions.first().filter(|first| {
+    let only_minor = versions.first().filter(|first| {
         versions
             .iter()
             .all(|version| version.has_same_minor(**first))
     });
-    let Some(version) = running.or(stored).or(only.copied()) else {
+    let Some(version) = running.or(stored).or(only_minor.copied()) else {
         return Err("set it to the version that the service is to run".to_owned());
     };
     let minor = VersionPattern::Minor(version);
@@ -441,7 +442,7 @@ fn by_version(
     let found = available.find(pattern);
     // If the scheduler cannot run the default binary, it trusts the exact version that the operator
     // has set.
-    let unknown = match (&available.default, pattern) {
+    let unverified_default = match (&available.default, pattern) {
         (Some(default), VersionPattern::Exact(version)) if default.version.is_none() => {
             Some(Release {
                 version: Some(version),
@@ -451,13 +452,13 @@ fn by_version(
         _ => None,
     };
     let release = found
-        .or(unknown)
+        .or(unverified_default)
         .or_else(|| history.find_in(options, pattern));
     let release = release.ok_or_else(|| format!("etcd {text} is not carried"))?;
-    let Some(to) = release.version else {
+    let Some(final_version) = release.version else {
         return Ok(release.into());
     };
-    if let Some(steps) = history.steps_in_progress(to, available) {
+    if let Some(steps) = history.steps_in_progress(final_version, available) {
         return Ok(Selection {
             steps,
             ..release.into()
@@ -465,7 +466,7 @@ fn by_version(
     }
     let versions = upgrade_path::steps_before(
         &history.running_versions(),
-        to,
+        final_version,
         &available.versions(),
     )
     .map_err(|missing| missing.to_string())?;

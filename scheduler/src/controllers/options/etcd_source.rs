@@ -14,23 +14,23 @@ const VERSION: &str = "etcd.version";
 /// If the result names no source of etcd, the default applies: the releases in the DC/OS package,
 /// or the source in the scheduler's options file.
 pub(super) fn resolve(
-    started: &StartOptions,
+    start_options: &StartOptions,
     current: &GivenOptions,
     sent: &GivenOptions,
     replace: bool,
 ) -> Result<GivenOptions, Box<Refusal>> {
-    let package = &started.marathon.package_etcds;
-    let default = started
+    let package = &start_options.marathon.package_etcds;
+    let default = start_options
         .given
         .only(|row| row.is_etcd_source() && package.is_empty());
     let [mut current, sent] =
         [current, sent].map(|given| given.only(OptionRow::is_etcd_source));
-    let (old, asked) = (values(&current), values(&sent));
+    let (old, requested) = (values(&current), values(&sent));
     // A directory in the request replaces the current archive, and an archive replaces the current
     // directory.
-    let names_other_directory = asked.scheduler.etcd_dir.is_some()
-        && asked.scheduler.etcd_dir != old.scheduler.etcd_dir;
-    let switches_to_archive = asked.etcd.uri.is_some() && old.etcd.uri.is_none();
+    let names_other_directory = requested.scheduler.etcd_dir.is_some()
+        && requested.scheduler.etcd_dir != old.scheduler.etcd_dir;
+    let switches_to_archive = requested.etcd.uri.is_some() && old.etcd.uri.is_none();
     if names_other_directory || switches_to_archive {
         // A full version such as `3.5.30` describes the old source, so it is dropped. A minor
         // version such as `3.5` is the operator's choice, and stays valid for any directory.
@@ -40,7 +40,7 @@ pub(super) fn resolve(
             .as_deref()
             .is_some_and(|version| EtcdVersion::parse(version).is_none());
         current = current
-            .only(|row| row.name == VERSION && is_minor && asked.etcd.uri.is_none());
+            .only(|row| row.name == VERSION && is_minor && requested.etcd.uri.is_none());
     }
     // On DC/OS, a request that replaces the options inherits none of the current etcd options.
     let merged = if replace && !package.is_empty() {
@@ -50,25 +50,25 @@ pub(super) fn resolve(
     };
     let new = values(&merged);
     if new.etcd.uri.is_some() && new.scheduler.etcd_dir.is_none() {
-        refuse_ineffective_change(&old, &new, asked.etcd.uri.is_some())?;
+        refuse_ineffective_change(&old, &new, requested.etcd.uri.is_some())?;
         return Ok(merged);
     }
     if new.scheduler.etcd_dir.is_some() {
         return Ok(merged);
     }
-    let mut described = values(&default);
-    if described.etcd.uri.is_some() {
-        refuse_ineffective_change(&described, &new, false)?;
+    let mut default_source = values(&default);
+    if default_source.etcd.uri.is_some() {
+        refuse_ineffective_change(&default_source, &new, false)?;
         return Ok(default);
     }
     // `etcd.version` may select one of the default source's releases. A leftover `etcd.sha256` that
     // matches none of those releases is refused.
-    described.etcd.version.clone_from(&new.etcd.version);
+    default_source.etcd.version.clone_from(&new.etcd.version);
     if package
         .iter()
         .all(|etcd| Some(etcd.archive.sha256.as_str()) != new.etcd.sha256.as_deref())
     {
-        refuse_ineffective_change(&described, &new, false)?;
+        refuse_ineffective_change(&default_source, &new, false)?;
     }
     Ok(merged
         .only(|row| row.name == VERSION && new.etcd.version.is_some())

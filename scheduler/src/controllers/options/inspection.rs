@@ -159,7 +159,7 @@ async fn unreadable_secrets(
 ) -> Vec<Refusal> {
     let etcd = &options.etcd;
     let reads = changes.iter().map(async |change| {
-        let place = match change.option {
+        let location = match change.option {
             "etcd.root_password" => &etcd.root_password,
             "etcd.tls_ca_certificate" => &etcd.tls_ca_certificate,
             "etcd.tls_ca_key" => &etcd.tls_ca_key,
@@ -174,7 +174,7 @@ async fn unreadable_secrets(
             }
             _ => return None,
         };
-        check(change, secrets.read(place.as_ref()?)).await
+        check(change, secrets.read(location.as_ref()?)).await
     });
     join_all(reads).await.into_iter().flatten().collect()
 }

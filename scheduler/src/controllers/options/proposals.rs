@@ -20,50 +20,68 @@ const NEVER_RESTORED: [&str; 5] = [
     "backup.credentials",
 ];
 
-/// Merges the options file `sent` into the current options.
+/// Merges `options_file` into the current options.
 pub(crate) fn merge(
-    start: &StartOptions,
+    start_options: &StartOptions,
     current: &Configuration,
-    sent: &[u8],
+    options_file: &[u8],
 ) -> Result<Proposal, LoadErrors> {
-    combine(ProposalKind::Merge, start, current, sent, &current.given)
+    combine(
+        ProposalKind::Merge,
+        start_options,
+        current,
+        options_file,
+        &current.given,
+    )
 }
 
-/// Replaces the current options with the options file `sent`.
+/// Replaces the current options with `options_file`.
 pub(crate) fn replace(
-    start: &StartOptions,
+    start_options: &StartOptions,
     current: &Configuration,
-    sent: &[u8],
+    options_file: &[u8],
 ) -> Result<Proposal, LoadErrors> {
     // On plain Mesos, a caller that omits the backup options expects the values from the
     // scheduler's options file.
-    let base = match start.marathon.app {
-        None => start.given.only(OptionRow::configures_backups),
+    let base = match start_options.marathon.app {
+        None => start_options.given.only(OptionRow::configures_backups),
         Some(_) => GivenOptions::default(),
     };
-    combine(ProposalKind::Replace, start, current, sent, &base)
+    combine(
+        ProposalKind::Replace,
+        start_options,
+        current,
+        options_file,
+        &base,
+    )
 }
 
-/// Builds the proposal for `update cancel`, which returns to `earlier`, the complete options file
-/// of an earlier target. If the update to the current target is running or has failed,
+/// Builds the proposal for `update cancel`, which returns to `earlier_options`, the complete
+/// options file of an earlier target. If the update to the current target is running or has failed,
 /// `before_update` has the last options that all members ran.
 pub(crate) fn cancel(
-    start: &StartOptions,
+    start_options: &StartOptions,
     current: &Configuration,
-    earlier: &[u8],
+    earlier_options: &[u8],
     before_update: Option<Options>,
 ) -> Result<Proposal, LoadErrors> {
-    let way = if before_update.is_some() {
+    let kind = if before_update.is_some() {
         ProposalKind::Rollback
     } else {
         ProposalKind::Undo
     };
     // The earlier options are complete, so the scheduler's options file must add nothing to them.
-    let start = StartOptions {
+    let start_options = StartOptions {
         given: GivenOptions::default(),
-        ..start.clone()
+        ..start_options.clone()
     };
-    let proposal = combine(way, &start, current, earlier, &GivenOptions::default())?;
+    let proposal = combine(
+        kind,
+        &start_options,
+        current,
+        earlier_options,
+        &GivenOptions::default(),
+    )?;
     // No option counts as explicitly named: a `false` in the earlier options is not the operator's
     // consent to switching a protection off with this cancel.
     Ok(Proposal {
@@ -102,21 +120,21 @@ pub(crate) fn restored_state(
     Ok(Proposal::new(ProposalKind::RestoredState, options, given))
 }
 
-/// Builds a proposal by applying the options file `sent` on top of the options `base`.
+/// Builds a proposal by applying `options_file` on top of the options `base`.
 fn combine(
-    way: ProposalKind,
-    start: &StartOptions,
+    kind: ProposalKind,
+    start_options: &StartOptions,
     current: &Configuration,
-    sent: &[u8],
+    options_file: &[u8],
     base: &GivenOptions,
 ) -> Result<Proposal, LoadErrors> {
-    validate_limits(sent, &current.options)?;
-    let named = GivenOptions::parse(sent, &Origin::Request)?;
+    validate_limits(options_file, &current.options)?;
+    let explicitly_set = GivenOptions::parse(options_file, &Origin::Request)?;
     let (etcd, ineffective_etcd_option) = match etcd_source::resolve(
-        start,
+        start_options,
         &current.given,
-        &named,
-        way != ProposalKind::Merge,
+        &explicitly_set,
+        kind != ProposalKind::Merge,
     ) {
         Ok(etcd) => (etcd, None),
         Err(refusal) => (
@@ -124,19 +142,19 @@ fn combine(
             Some(*refusal),
         ),
     };
-    let given = named.only(is_service_option).onto(base);
+    let given = explicitly_set.only(is_service_option).onto(base);
     let given = etcd.onto(&given.only(|row| !row.is_etcd_source()));
     let options = given.applied_to(&Options::default().in_process_of(&current.options));
-    let mut requested = named
+    let mut requested = explicitly_set
         .only(|row| !is_service_option(row))
         .applied_to(&options);
-    start.marathon.complete(&mut requested);
+    start_options.marathon.complete(&mut requested);
     Ok(Proposal {
-        kind: way,
+        kind,
         options,
         given,
         requested,
-        named,
+        named: explicitly_set,
         before_update: None,
         ineffective_etcd_option,
     })

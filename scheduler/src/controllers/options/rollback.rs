@@ -45,18 +45,21 @@ impl Rollback {
 }
 
 /// Returns the targets that `update cancel` can return to after the target `new` has replaced the
-/// target of the model `before`.
+/// target of the model `model_before`.
 pub(crate) fn previous_targets(
     store: &Store,
-    before: &Model,
+    model_before: &Model,
     new: &TargetId,
 ) -> Result<PreviousTargets, StoreError> {
-    let (old, previous) = (&before.target_id, before.state.previous_targets());
+    let (old, previous) = (
+        &model_before.target_id,
+        model_before.state.previous_targets(),
+    );
     if old == new {
         return Ok(previous.clone());
     }
-    let has_failed = has_failed_update(before);
-    let rollback_point = if !has_failed && is_rolled_out(before) {
+    let has_failed = has_failed_update(model_before);
+    let rollback_point = if !has_failed && is_rolled_out(model_before) {
         Some(old.clone())
     } else {
         previous.rollback_point.clone()
@@ -67,15 +70,18 @@ pub(crate) fn previous_targets(
         Some(point) if has_failed => store.before_last_change(None, point, new)?,
         // A scale-in counts as a change even if it returns to the earlier options. It is not a
         // rollback, because `update cancel` never removes a voter.
-        _ if is_scale_in(store, before, new)? => {
+        _ if is_scale_in(store, model_before, new)? => {
             store.before_last_change(None, old, new)?
         }
         _ => store.before_last_change(previous.before_last_change.as_ref(), old, new)?,
     };
     let is_rollback = match store.target(new)? {
-        Some(stored) => {
-            is_rollback(store, &before.state, &before.target, &stored.target)?
-        }
+        Some(stored) => is_rollback(
+            store,
+            &model_before.state,
+            &model_before.target,
+            &stored.target,
+        )?,
         None => false,
     };
     Ok(PreviousTargets {
@@ -85,24 +91,25 @@ pub(crate) fn previous_targets(
     })
 }
 
-/// Whether the target `wanted` returns the members to the settings that all of them ran before
+/// Whether the target `proposed` returns the members to the settings that all of them ran before
 /// `current`, or continues such a rollback. This compares the targets, because on DC/OS a cancel
 /// arrives as a scheduler restart like any other update.
 pub(crate) fn is_rollback(
     store: &Store,
     state: &PersistedState,
     current: &Target,
-    wanted: &Target,
+    proposed: &Target,
 ) -> Result<bool, StoreError> {
     let previous = state.previous_targets();
-    if previous.is_rollback && has_same_member_settings(current, wanted) {
+    if previous.is_rollback && has_same_member_settings(current, proposed) {
         return Ok(true);
     }
     let Some(rollback_point) = &previous.rollback_point else {
         return Ok(false);
     };
-    let proven = store.target(rollback_point)?;
-    Ok(proven.is_some_and(|proven| has_same_member_settings(&proven.target, wanted)))
+    let rollback_target = store.target(rollback_point)?;
+    Ok(rollback_target
+        .is_some_and(|stored| has_same_member_settings(&stored.target, proposed)))
 }
 
 /// Whether a member that runs with one target needs no update for the other. The TLS stage is
@@ -115,13 +122,13 @@ fn has_same_member_settings(one: &Target, other: &Target) -> bool {
 
 fn is_scale_in(
     store: &Store,
-    before: &Model,
+    model_before: &Model,
     new: &TargetId,
 ) -> Result<bool, StoreError> {
     let members = store.target(new)?.map(|stored| stored.target.members);
     Ok(members.is_some_and(|members| {
-        members < before.target.members
-            && !removes_no_voter(&before.state, members.into())
+        members < model_before.target.members
+            && !removes_no_voter(&model_before.state, members.into())
     }))
 }
 
@@ -129,7 +136,7 @@ fn is_scale_in(
 /// waiting for the clients counts as rolled out, because clients may already rely on it.
 fn is_rolled_out(model: &Model) -> bool {
     let slots = || model.state.slots().values();
-    let is_at = |stage| {
+    let all_at_stage = |stage| {
         slots().all(|slot| {
             slot.last_launch_config()
                 .is_some_and(|launch_config| launch_config.tls == stage)
@@ -138,7 +145,7 @@ fn is_rolled_out(model: &Model) -> bool {
     let mut model = model.clone();
     if let Some(stage) = [TlsStage::Prepared, TlsStage::Peers]
         .into_iter()
-        .find(|stage| is_at(*stage))
+        .find(|stage| all_at_stage(*stage))
     {
         model.target.tls = stage;
     }
@@ -193,10 +200,10 @@ pub(crate) fn options_before_update(
 /// logged, because missing advice must not fail a scheduler start or an accepted change.
 pub(crate) fn advice(
     store: &Store,
-    started: &StartOptions,
+    start_options: &StartOptions,
     state: &PersistedState,
 ) -> Rollback {
-    after_failure(store, started, state).unwrap_or_else(|error| {
+    after_failure(store, start_options, state).unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot read the previous options");
         Rollback::Manual(ManualRollback::Unknown)
     })
@@ -216,10 +223,10 @@ pub(crate) fn is_upgrading_by_version(
     else {
         return Ok(false);
     };
-    let wanted = current.target.final_programs();
+    let final_binaries = current.target.final_programs();
     let has_members_left = state
         .launch_configs_in_use()
-        .any(|config| !config.program.has_same_etcd(wanted));
+        .any(|config| !config.program.has_same_etcd(final_binaries));
     Ok(has_members_left
         && !state.previous_targets().is_rollback
         && is_upgrade_by_version(&current, &previous))
@@ -228,7 +235,7 @@ pub(crate) fn is_upgrading_by_version(
 /// Returns how to roll back the update to the current target in case that update fails.
 pub(crate) fn after_failure(
     store: &Store,
-    started: &StartOptions,
+    start_options: &StartOptions,
     state: &PersistedState,
 ) -> Result<Rollback, StoreError> {
     let previous = match &state.previous_targets().rollback_point {
@@ -243,11 +250,11 @@ pub(crate) fn after_failure(
             options.map_or(Rollback::Manual(ManualRollback::Unknown), Rollback::Cancel)
         );
     };
-    Ok(choose(started, &failed, &previous, state))
+    Ok(choose(start_options, &failed, &previous, state))
 }
 
 fn choose(
-    started: &StartOptions,
+    start_options: &StartOptions,
     failed: &StoredTarget,
     previous: &StoredTarget,
     state: &PersistedState,
@@ -257,7 +264,7 @@ fn choose(
     else {
         return Rollback::Manual(ManualRollback::Unknown);
     };
-    let is_on_dcos = started.marathon.app.is_some();
+    let is_on_dcos = start_options.marathon.app.is_some();
     let (new, old) = (
         failed.target.final_programs(),
         previous.target.final_programs(),
@@ -285,14 +292,15 @@ fn choose(
     let names_other_etcd = etcd_source(&failed_options) != etcd_source(&options);
     let came_with_package = has_other_executor
         && !is_by_version
-        && is_etcd_of_package(started, &failed_options);
+        && is_etcd_of_package(start_options, &failed_options);
     let reverts_etcd = has_other_etcd && names_other_etcd && !came_with_package;
     if reverts_etcd && is_on_dcos && (!is_by_version || options.etcd.uri.is_some()) {
         // `update cancel` would send the old values to DC/OS as explicit options. That would pin
         // the package's etcd for all later package versions, so the operator has to set the etcd
         // options by hand.
         return Rollback::Manual(ManualRollback::SetEtcd(etcd_settings(
-            started, &options,
+            start_options,
+            &options,
         )));
     }
 
@@ -301,14 +309,14 @@ fn choose(
     let count = options.node.count.get();
     let keeps_count =
         count < failed_options.node.count.get() && !removes_no_voter(state, count);
-    let stays = |row: &OptionRow| {
+    let keeps_failed_value = |row: &OptionRow| {
         (row.is_etcd_source() && !reverts_etcd)
             || (row.name == "node.count" && keeps_count)
     };
     let is_reverted = |change: &Change| {
         find_option(change.option).is_some_and(|row| {
             if is_service_option(row) {
-                !stays(row)
+                !keeps_failed_value(row)
             } else {
                 // An option of the scheduler process can be reverted only on DC/OS, which restarts
                 // the scheduler for each update.
@@ -338,8 +346,8 @@ fn choose(
         return Rollback::Manual(ManualRollback::Unknown);
     }
     let given = given
-        .only(|row| !stays(row))
-        .onto(&failed_given.only(stays));
+        .only(|row| !keeps_failed_value(row))
+        .onto(&failed_given.only(keeps_failed_value));
     Rollback::Cancel(options_file(&given, &options, &reverted))
 }
 
@@ -370,8 +378,8 @@ fn etcd_source(options: &Options) -> Options {
 
 /// Whether `options` select the etcd that comes with the DC/OS package. Packages before 2.1.0
 /// passed their own archive as `etcd.uri`.
-fn is_etcd_of_package(started: &StartOptions, options: &Options) -> bool {
-    let package = &started.marathon.package_etcds;
+fn is_etcd_of_package(start_options: &StartOptions, options: &Options) -> bool {
+    let package = &start_options.marathon.package_etcds;
     match &options.etcd.uri {
         Some(uri) => package.first().is_some_and(|etcd| etcd.archive.uri == *uri),
         None => !package.is_empty() && options.scheduler.etcd_dir.is_none(),
@@ -380,10 +388,13 @@ fn is_etcd_of_package(started: &StartOptions, options: &Options) -> bool {
 
 /// Returns the option names and values for `update start --set` that give a DC/OS service the etcd
 /// that `options` select.
-fn etcd_settings(started: &StartOptions, options: &Options) -> Vec<(String, String)> {
+fn etcd_settings(
+    start_options: &StartOptions,
+    options: &Options,
+) -> Vec<(String, String)> {
     let etcd = &options.etcd;
     let [mut uri, sha256, version] =
-        if etcd.uri.is_some() && is_etcd_of_package(started, options) {
+        if etcd.uri.is_some() && is_etcd_of_package(start_options, options) {
             Default::default()
         } else {
             [&etcd.uri, &etcd.sha256, &etcd.version]

@@ -54,23 +54,24 @@ impl StartOptions {
             None => None,
         };
         let mut effective = self.clone();
-        let Some(last) = store.start_options()? else {
+        let Some(previous_start) = store.start_options()? else {
             return Ok(effective);
         };
         let is_on_dcos = self.marathon.app.is_some();
         if is_on_dcos {
             return Ok(effective);
         }
-        if let (Ok(last), Some((_, stored))) =
-            (read_given(&last), target.as_ref().and_then(options_of))
-        {
+        if let (Ok(previous_start), Some((_, stored))) = (
+            read_given(&previous_start),
+            target.as_ref().and_then(options_of),
+        ) {
             let defaults = Options::default().in_process_of(&self.options);
-            effective.given = stored.changed_by(&last, &self.given);
+            effective.given = stored.changed_by(&previous_start, &self.given);
             effective.options = effective.given.applied_to(&defaults);
         }
         // `service.allow_scale_in` counts only once, so it is ignored if the previous start had it
         // too. On DC/OS, the CLI's `update start` resets the option instead.
-        if last.pointer("/service/allow_scale_in") == Some(&Value::Bool(true)) {
+        if previous_start.pointer("/service/allow_scale_in") == Some(&Value::Bool(true)) {
             effective.options.service.allow_scale_in = false;
         }
         Ok(effective)

@@ -62,7 +62,7 @@ pub(crate) enum StartupError {
 /// [`preview`] need the result.
 pub(crate) async fn inspect(
     store: &Store,
-    start: &StartOptions,
+    start_options: &StartOptions,
     binaries: Binaries,
     secrets: &SecretReader,
 ) -> Result<InspectionFindings, StoreError> {
@@ -70,10 +70,14 @@ pub(crate) async fn inspect(
         secrets,
         fence: &store.fence(),
     };
-    let Some(service) = StoredService::read(store, start, &binaries)? else {
-        return Ok(
-            inspection::inspect(None, &first_proposal(start), binaries, access).await,
-        );
+    let Some(service) = StoredService::read(store, start_options, &binaries)? else {
+        return Ok(inspection::inspect(
+            None,
+            &first_proposal(start_options),
+            binaries,
+            access,
+        )
+        .await);
     };
     if service.unreadable_target().is_some() {
         return Ok(binaries.into());
@@ -91,11 +95,13 @@ pub(crate) async fn inspect(
 /// target, and returns the initial model.
 pub(crate) fn begin(
     store: &Store,
-    start: &StartOptions,
+    start_options: &StartOptions,
     findings: &InspectionFindings,
 ) -> Result<InitialState, StartupError> {
-    let Some(mut service) = StoredService::read(store, start, &findings.binaries)? else {
-        return begin_first(store, start, findings);
+    let Some(mut service) =
+        StoredService::read(store, start_options, &findings.binaries)?
+    else {
+        return begin_first(store, start_options, findings);
     };
     if let Some(stored) = service.unreadable_target().cloned() {
         upgrade_state(store, &mut service, &[unreadable::ADVICE.to_owned()])?;
@@ -108,7 +114,7 @@ pub(crate) fn begin(
     ) {
         (Ok(permit), ..) => (permit, Vec::new()),
         (Err(refusals), Some(current), Some(stored)) => (
-            options_gate::keep_current(current, &stored.target, &start.options),
+            options_gate::keep_current(current, &stored.target, &start_options.options),
             refusals.lines(),
         ),
         (Err(refusals), ..) => return Err(refusals.into()),
@@ -125,8 +131,8 @@ pub(crate) fn begin(
     }
     let mut model = new_model(id, permit.target().clone(), state);
     if refusals.is_empty() {
-        store.put_start_options(&start.given.to_json())?;
-        model.observed.set_since = overridden_options(start, &options);
+        store.put_start_options(&start_options.given.to_json())?;
+        model.observed.set_since = overridden_options(start_options, &options);
     } else {
         model.observed.target_errors = refusals;
     }
@@ -143,34 +149,38 @@ pub(crate) fn begin(
 
 /// Validates the options of a start that finds no options in the state store.
 pub(crate) fn validate_first(
-    start: &StartOptions,
+    start_options: &StartOptions,
     findings: &InspectionFindings,
 ) -> Result<TargetPermit, OptionRefusals> {
     let state = PersistedState::new(TargetId(String::new()));
     options_gate::validate(
         None,
-        &first_proposal(start),
-        &facts(start, &state, findings),
+        &first_proposal(start_options),
+        &facts(start_options, &state, findings),
     )
 }
 
-fn first_proposal(start: &StartOptions) -> Proposal {
-    let kind = if start.marathon.removes_service {
+fn first_proposal(start_options: &StartOptions) -> Proposal {
+    let kind = if start_options.marathon.removes_service {
         ProposalKind::Removal
     } else {
         ProposalKind::FirstStart
     };
-    Proposal::new(kind, start.options.clone(), start.given.clone())
+    Proposal::new(
+        kind,
+        start_options.options.clone(),
+        start_options.given.clone(),
+    )
 }
 
 fn facts<'a>(
-    start: &StartOptions,
+    start_options: &StartOptions,
     state: &'a PersistedState,
     findings: &'a InspectionFindings,
 ) -> Facts<'a> {
     // The size of the largest database is given as 0, because no member has been probed yet.
     Facts {
-        platform: start.platform(),
+        platform: start_options.platform(),
         state,
         largest_database: 0,
         findings,
@@ -205,9 +215,9 @@ fn state_with_target(
     permit: &TargetPermit,
     refusals: &[String],
 ) -> Result<PersistedState, StoreError> {
-    let (mut state, wanted) = (service.state.clone(), permit.configuration());
+    let (mut state, configuration) = (service.state.clone(), permit.configuration());
     let is_refused = !refusals.is_empty();
-    let mut started = if is_refused {
+    let mut started_with = if is_refused {
         StartedWith::Refusals(refusals.to_vec())
     } else {
         StartedWith::SameOptions
@@ -216,19 +226,19 @@ fn state_with_target(
     {
         state.fill_missing_users(&current.options.service.user);
         let target = service.with_known_sources(&stored.target);
-        let before = new_model(state.target().clone(), target, state.clone());
-        let previous = rollback::previous_targets(store, &before, id)?;
-        let continues = (!service.has_other_options || is_refused)
-            && current.programs == wanted.programs;
-        if continues {
+        let model_before = new_model(state.target().clone(), target, state.clone());
+        let previous = rollback::previous_targets(store, &model_before, id)?;
+        let continues_current_target = (!service.has_other_options || is_refused)
+            && current.programs == configuration.programs;
+        if continues_current_target {
             // The target's ID can change even though no update begins, because a target also
             // contains the options of the scheduler process.
             state.rename_target(id, previous);
         } else if state.target() != id {
             let old = options_of(stored)
                 .map_or_else(|| current.options.clone(), |(options, _)| options);
-            let changes = etcd_config::changes(&old, &wanted.options);
-            started = StartedWith::Update(UpdateGoal {
+            let changes = etcd_config::changes(&old, &configuration.options);
+            started_with = StartedWith::Update(UpdateGoal {
                 from: state.target().clone(),
                 to: id.clone(),
                 options: changes
@@ -252,8 +262,8 @@ fn state_with_target(
     } else {
         "the scheduler's options file"
     };
-    operations::record_start(&mut state, started, author, clock::monotonic());
-    let user = &wanted.options.service.user;
+    operations::record_start(&mut state, started_with, author, clock::monotonic());
+    let user = &configuration.options.service.user;
     let is_unused = !state.has_begun() && state.placements().next().is_none();
     if is_unused && state.framework_id().is_some() && state.framework_user() != Some(user)
     {
@@ -284,11 +294,11 @@ fn upgrade_state(
 
 /// Returns a message for each option whose value in force differs from the options file of this
 /// start. Returns none on DC/OS, which has no options file.
-fn overridden_options(start: &StartOptions, in_force: &Options) -> Vec<String> {
-    if start.marathon.app.is_some() {
+fn overridden_options(start_options: &StartOptions, in_force: &Options) -> Vec<String> {
+    if start_options.marathon.app.is_some() {
         return Vec::new();
     }
-    etcd_config::changes(&start.options, in_force)
+    etcd_config::changes(&start_options.options, in_force)
         .into_iter()
         .filter(|change| change.option != SCALE_IN_PERMISSION)
         .map(|change| {
@@ -330,17 +340,17 @@ fn begin_without_options(
 
 fn begin_first(
     store: &Store,
-    start: &StartOptions,
+    start_options: &StartOptions,
     findings: &InspectionFindings,
 ) -> Result<InitialState, StartupError> {
-    let permit = validate_first(start, findings)?;
+    let permit = validate_first(start_options, findings)?;
     log_decision(&permit, &[]);
     let id = store.put_target(&permit)?;
-    store.put_start_options(&start.given.to_json())?;
+    store.put_start_options(&start_options.given.to_json())?;
     let mut state = PersistedState::new(id.clone());
-    state.fill_missing_users(&start.options.service.user);
+    state.fill_missing_users(&start_options.options.service.user);
     let mut version = 0;
-    if !start.marathon.removes_service {
+    if !start_options.marathon.removes_service {
         // The framework ID is stored before it is sent to Mesos, so that a crash cannot leave
         // behind a framework whose ID is unknown.
         state.set_framework(new_framework_id());
@@ -349,7 +359,7 @@ fn begin_first(
     Ok(InitialState {
         model: new_model(id, permit.target().clone(), state),
         version,
-        options: start.options.clone(),
+        options: start_options.options.clone(),
         new_defaults: Vec::new(),
     })
 }

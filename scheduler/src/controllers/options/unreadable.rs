@@ -23,9 +23,12 @@ pub(crate) const ADVICE: &str = "The stored options cannot be read, so updates a
 /// Estimates the options of a target whose stored options cannot be read as a whole. Each option
 /// gets its stored value if that is readable, otherwise the value that the target implies, and
 /// otherwise the value from this start.
-pub(crate) fn estimate(stored: &StoredTarget, started: &StartOptions) -> Configuration {
+pub(crate) fn estimate(
+    stored: &StoredTarget,
+    start_options: &StartOptions,
+) -> Configuration {
     let target = &stored.target;
-    let mut options = started.options.clone();
+    let mut options = start_options.options.clone();
     if target.members_sign != (options.signer() == Signer::Members) {
         options.etcd.use_auto_tls = target.members_sign;
     }
@@ -50,7 +53,7 @@ pub(crate) fn estimate(stored: &StoredTarget, started: &StartOptions) -> Configu
         etcd_choice: stored.etcd_choice.clone(),
         ..Configuration::new(&options, &given, target.final_programs().clone())
     };
-    configuration.in_process_of(&started.options)
+    configuration.in_process_of(&start_options.options)
 }
 
 /// Reconstructs options from `target`, in the format of an options file. Covers the options whose
@@ -119,7 +122,7 @@ fn implied_by(target: &Target) -> Value {
 /// and describes what the members currently run. Returns `None` if no member was ever launched.
 pub(super) fn target_of_members(
     state: &PersistedState,
-    started: &StartOptions,
+    start_options: &StartOptions,
 ) -> Option<StoredTarget> {
     // Prefers a member that is not being updated and has no failed update, because such a member
     // may have options that do not work.
@@ -132,7 +135,7 @@ pub(super) fn target_of_members(
         })?;
     let (launch_config, placement) = slot.launch_config().zip(slot.placement())?;
     let highest_pod = state.slots().values().map(|slot| slot.pod().0).max()?;
-    let of_start = target(&started.options, launch_config.program.clone());
+    let target_from_start = target(&start_options.options, launch_config.program.clone());
     let target = Target {
         members: highest_pod + 1,
         tuning: launch_config.tuning.clone(),
@@ -145,7 +148,7 @@ pub(super) fn target_of_members(
         authentication: state.is_authentication_enabled(),
         root_password: state.root_password_source().map(str::to_owned),
         allow_scale_in: false,
-        ..of_start.with_settings_of(placement)
+        ..target_from_start.with_settings_of(placement)
     };
     Some(StoredTarget::without_options(target))
 }

@@ -10,16 +10,16 @@ use crate::adapters::members::breaker::{Initiator, Request};
 use crate::adapters::members::memory_bytes;
 use crate::controllers::backups::reports::warnings;
 
-async fn crash_member_under_snapshot(site: &mut BackupFixture) {
+async fn crash_member_under_snapshot(fixture: &mut BackupFixture) {
     // The circuit breaker ignores databases that are smaller than 1/64 of a member's memory, so the
     // probes report a larger one.
-    let in_use = memory_bytes(&site.published.borrow()) / 48;
-    site.publish(|published| {
+    let in_use = memory_bytes(&fixture.published.borrow()) / 48;
+    fixture.publish(|published| {
         for probe in published.probes.values_mut() {
             probe.answer.as_mut().unwrap().db_size_in_use_bytes = in_use;
         }
     });
-    let (breaker, url) = (site.wiring.members.breaker.clone(), site.url());
+    let (breaker, url) = (fixture.wiring.members.breaker.clone(), fixture.url());
     let admitted = breaker.admit(
         Request::Snapshot,
         SlotName::of(1),
@@ -28,14 +28,14 @@ async fn crash_member_under_snapshot(site: &mut BackupFixture) {
         Initiator::Scheduler,
     );
     let permit = admitted.await.unwrap();
-    site.etcd.crash().await;
+    fixture.etcd.crash().await;
     drop(permit);
 
-    let Err(refusal) = site.backups.create_before_upgrade("t").await else {
+    let Err(refusal) = fixture.backups.create_before_upgrade("t").await else {
         panic!("the service's own snapshots are not suspended");
     };
     assert!(refusal.to_string().contains("suspended"), "{refusal}");
-    let warnings = warnings(&site.backups.facts(), &breaker);
+    let warnings = warnings(&fixture.backups.facts(), &breaker);
     assert!(
         warnings
             .iter()
@@ -48,55 +48,56 @@ async fn crash_member_under_snapshot(site: &mut BackupFixture) {
 
 #[tokio::test]
 async fn an_operator_frees_space_after_a_crash() {
-    let mut site = BackupFixture::new().await;
+    let mut fixture = BackupFixture::new().await;
     for value in ["1", "2", "3"] {
-        etcdctl(&site.etcd, &["put", "key", value]);
+        etcdctl(&fixture.etcd, &["put", "key", value]);
     }
-    crash_member_under_snapshot(&mut site).await;
-    assert_ne!(site.compact(true).await, Outcome::Done);
-    assert_eq!(site.compact(false).await, Outcome::Done);
+    crash_member_under_snapshot(&mut fixture).await;
+    assert_ne!(fixture.compact(true).await, Outcome::Done);
+    assert_eq!(fixture.compact(false).await, Outcome::Done);
 }
 
 #[tokio::test]
 async fn an_operator_restores_a_prefix_after_a_crash() {
     for is_previewed in [true, false] {
-        let mut site = BackupFixture::new().await;
-        etcdctl(&site.etcd, &["put", "/app/key", "saved"]);
-        let backup = site.back_up().await.id;
-        etcdctl(&site.etcd, &["del", "/app/key"]);
-        crash_member_under_snapshot(&mut site).await;
+        let mut fixture = BackupFixture::new().await;
+        etcdctl(&fixture.etcd, &["put", "/app/key", "saved"]);
+        let backup = fixture.back_up().await.id;
+        etcdctl(&fixture.etcd, &["del", "/app/key"]);
+        crash_member_under_snapshot(&mut fixture).await;
 
         let mut order = PrefixOrder {
             backup,
             prefix: "/app/".to_owned(),
             only_missing: true,
-            cluster_id: site.cluster_id(),
+            cluster_id: fixture.cluster_id(),
             ..PrefixOrder::default()
         };
         if is_previewed {
-            order = site
+            order = fixture
                 .backups
                 .preview_prefix_restore(order, &Job::default())
                 .await
                 .unwrap()
                 .order;
         } else {
-            order.revision = site.etcd.client.status().await.unwrap().revision;
+            order.revision = fixture.etcd.client.status().await.unwrap().revision;
         }
-        site.backups
+        fixture
+            .backups
             .begin_prefix_restore(order, "alice")
             .await
             .unwrap();
         wait_until("the end of the restore", || {
-            site.restore().state != PartialState::Running
+            fixture.restore().state != PartialState::Running
         })
         .await;
         assert_eq!(
-            site.restore().state,
+            fixture.restore().state,
             PartialState::Complete,
             "{:?}",
-            site.restore()
+            fixture.restore()
         );
-        assert!(etcdctl(&site.etcd, &["get", "/app/key"]).contains("saved"));
+        assert!(etcdctl(&fixture.etcd, &["get", "/app/key"]).contains("saved"));
     }
 }

@@ -18,15 +18,15 @@ struct FullCluster {
 impl FullCluster {
     /// Sets up the cluster and starts the restore. The backup has the keys `a` to `e`. At the
     /// revision of the restore's preview, only `d` and `e` exist, with other values. After that, a
-    /// client creates and deletes `b`. `in_use` is the database size in use that the probes report,
-    /// in bytes.
-    async fn new(in_use: u64) -> Self {
-        let site = BackupFixture::new().await;
-        let etcd = &site.etcd;
+    /// client creates and deletes `b`. `in_use_bytes` is the database size in use that the probes
+    /// report, in bytes.
+    async fn new(in_use_bytes: u64) -> Self {
+        let fixture = BackupFixture::new().await;
+        let etcd = &fixture.etcd;
         for key in ["/app/a", "/app/b", "/app/c", "/app/d", "/app/e"] {
             etcdctl(etcd, &["put", key, "saved"]);
         }
-        let backup = site.back_up().await.id;
+        let backup = fixture.back_up().await.id;
         etcdctl(etcd, &["del", "/app/a", "/app/d"]);
         for key in ["/app/d", "/app/e"] {
             etcdctl(etcd, &["put", key, "wrong"]);
@@ -34,7 +34,7 @@ impl FullCluster {
         let order = PrefixOrder {
             backup,
             prefix: "/app/".to_owned(),
-            cluster_id: site.cluster_id(),
+            cluster_id: fixture.cluster_id(),
             revision: etcd.client.status().await.unwrap().revision,
             ..PrefixOrder::default()
         };
@@ -45,7 +45,7 @@ impl FullCluster {
         etcdctl(etcd, &["put", "/other", "1"]);
         etcdctl(etcd, &["put", "/other/next", "1"]);
 
-        let mut client = etcd_client::Client::connect([site.url()], None)
+        let mut client = etcd_client::Client::connect([fixture.url()], None)
             .await
             .unwrap();
         let mut options = etcd_client::AlarmOptions::new();
@@ -54,10 +54,10 @@ impl FullCluster {
             client.alarm(AlarmAction::Activate, AlarmType::Nospace, Some(options));
         alarm.await.unwrap();
         let cluster = FullCluster {
-            site,
+            site: fixture,
             former_schedulers: Vec::new(),
         };
-        cluster.probe(in_use).await;
+        cluster.probe(in_use_bytes).await;
         let begun = cluster.site.backups.begin_prefix_restore(order, "alice");
         begun.await.unwrap();
         wait_until("the restore to wait for the alarm", || {
@@ -74,25 +74,25 @@ impl FullCluster {
     }
 
     /// Publishes etcd's current alarms in the probe results, as the scheduler's prober does, with
-    /// `in_use` bytes as the database size in use.
-    async fn probe(&self, in_use: u64) {
+    /// `in_use_bytes` as the database size in use.
+    async fn probe(&self, in_use_bytes: u64) {
         let errors = self.site.etcd.client.status().await.unwrap().errors;
         self.site.publish(|published| {
             for probe in published.probes.values_mut() {
                 let answer = probe.answer.as_mut().unwrap();
                 answer.errors.clone_from(&errors);
-                answer.db_size_in_use_bytes = in_use;
+                answer.db_size_in_use_bytes = in_use_bytes;
             }
         });
     }
 
     async fn restart_scheduler(&mut self) {
-        let site = &mut self.site;
+        let fixture = &mut self.site;
         // The former scheduler keeps the last state that was published to it.
-        let current = Arc::clone(&site.published.borrow());
-        site.published = watch::Sender::new(current);
-        site.wiring.published = site.published.subscribe();
-        let former = std::mem::replace(&mut site.backups, site.wiring.start());
+        let current = Arc::clone(&fixture.published.borrow());
+        fixture.published = watch::Sender::new(current);
+        fixture.wiring.published = fixture.published.subscribe();
+        let former = std::mem::replace(&mut fixture.backups, fixture.wiring.start());
         self.former_schedulers.push(former);
         self.probe(0).await;
         let stored = self.site.wiring.store.partial_restore().unwrap();
@@ -127,8 +127,8 @@ fn named(restore: &PartialRestore) -> Vec<(KeyRemark, String)> {
 async fn a_restore_ends_complete_and_leaves_out_what_a_client_has_deleted() {
     // With 0 bytes in use, etcd refuses the first transaction. With 2 GiB, the restore's own quota
     // check stops the restore before it writes.
-    for in_use in [0, 2 << 30] {
-        let cluster = Box::pin(FullCluster::new(in_use)).await;
+    for in_use_bytes in [0, 2 << 30] {
+        let cluster = Box::pin(FullCluster::new(in_use_bytes)).await;
         cluster.probe(0).await;
         cluster.compact().await;
         let (restore, keys) = cluster.end().await;

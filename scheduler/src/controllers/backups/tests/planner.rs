@@ -45,34 +45,38 @@ async fn verify(
         start_within: 10 * MINUTE,
     };
     let agent = async {
-        let Fact::Event(Event::VerificationAsked(asked)) = next_fact(&mut facts).await
+        let Fact::Event(Event::VerificationAsked(requested_task)) =
+            next_fact(&mut facts).await
         else {
             panic!("the planner is not asked for a task");
         };
         assert_eq!(
-            tasks.served_at(&asked.from),
-            Some((asked.backup.clone(), asked.task_id.clone()))
+            tasks.served_at(&requested_task.from),
+            Some((
+                requested_task.backup.clone(),
+                requested_task.task_id.clone()
+            ))
         );
-        for (after, state) in updates {
-            tokio::time::sleep(*after).await;
+        for (delay, state) in updates {
+            tokio::time::sleep(*delay).await;
             tasks.note_status(&v1::TaskStatus {
                 task_id: v1::TaskId {
-                    value: asked.task_id.0.clone(),
+                    value: requested_task.task_id.0.clone(),
                 },
                 state: (*state).into(),
                 data: Some(serde_json::to_vec(data).unwrap().into()),
                 ..v1::TaskStatus::default()
             });
         }
-        asked
+        requested_task
     };
-    let (result, asked) = tokio::join!(tasks.run(request), agent);
+    let (result, requested_task) = tokio::join!(tasks.run(request), agent);
     let end = next_fact(&mut facts).await;
     assert!(
-        matches!(&end, Fact::Event(Event::VerificationEnded(id)) if *id == asked.task_id),
+        matches!(&end, Fact::Event(Event::VerificationEnded(id)) if *id == requested_task.task_id),
         "{end:?}"
     );
-    assert_eq!(tasks.served_at(&asked.from), None);
+    assert_eq!(tasks.served_at(&requested_task.from), None);
     result
 }
 
@@ -115,12 +119,12 @@ async fn the_status_of_the_task_decides_a_verification() {
 
 #[tokio::test]
 async fn a_checked_source_keeps_the_path_at_which_it_was_staged() {
-    let site = BackupFixture::new().await;
-    let backup = site.back_up().await;
+    let fixture = BackupFixture::new().await;
+    let backup = fixture.back_up().await;
     let (sender, mut facts) = facts::channel();
     let sources = RestoreSources::new(
-        Arc::clone(&site.backups),
-        site.published.subscribe(),
+        Arc::clone(&fixture.backups),
+        fixture.published.subscribe(),
         sender,
     );
     let source = Box::pin(sources.prepare("latest", true, false))
@@ -143,8 +147,8 @@ async fn a_checked_source_keeps_the_path_at_which_it_was_staged() {
 
 #[tokio::test]
 async fn the_planner_gets_a_proof_of_a_saved_volume_until_a_listing_fails() {
-    let site = BackupFixture::new().await;
-    let id = site.back_up().await.id;
+    let fixture = BackupFixture::new().await;
+    let id = fixture.back_up().await.id;
     let (mut model, pod) = (samples::healthy_model(), SlotName::of(0));
     let slot = model.state.edit_slots().get_mut(pod).unwrap();
     let placement = slot.edit_volume().take().unwrap().placement().clone();
@@ -155,22 +159,22 @@ async fn the_planner_gets_a_proof_of_a_saved_volume_until_a_listing_fails() {
             id: id.clone(),
             is_database_only: false,
         }),
-        ..DataCopy::expected(site.cluster_id().parse().unwrap(), Default::default())
+        ..DataCopy::expected(fixture.cluster_id().parse().unwrap(), Default::default())
     });
     model.state.edit_left_volumes().push(volume.clone());
-    site.publish(|published| {
+    fixture.publish(|published| {
         published.state.edit_left_volumes().push(volume);
         published.volumes = volumes::rows(&model);
     });
     assert_eq!(
-        view::cluster_view(&site.published.borrow()).volume_backups,
+        view::cluster_view(&fixture.published.borrow()).volume_backups,
         [id.clone()].into()
     );
 
     let (sender, mut facts) = facts::channel();
     let reporter = ProofReporter {
-        backups: Arc::clone(&site.backups),
-        published: site.published.subscribe(),
+        backups: Arc::clone(&fixture.backups),
+        published: fixture.published.subscribe(),
         facts: sender,
     };
     tokio::spawn(reporter.run());
@@ -184,8 +188,8 @@ async fn the_planner_gets_a_proof_of_a_saved_volume_until_a_listing_fails() {
         .await
         .unwrap_err();
 
-    std::fs::remove_dir_all(site.store_directory.path()).unwrap();
-    site.backups.list_for_proof().await.unwrap_err();
+    std::fs::remove_dir_all(fixture.store_directory.path()).unwrap();
+    fixture.backups.list_for_proof().await.unwrap_err();
     let Fact::Observation(_, Observation::VolumeBackups(checks)) =
         next_fact(&mut facts).await
     else {

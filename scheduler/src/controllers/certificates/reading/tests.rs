@@ -36,8 +36,8 @@ fn validation_result(certificate: &[u8], key: &[u8]) -> String {
         (_, Err(why)) => return format!("key: {why}"),
     };
     match judge(&KeptAuthority { certificate, key }) {
-        Ok(judged) => {
-            assert!(!judged.certificate.contains(PRIVATE_KEY));
+        Ok(validated) => {
+            assert!(!validated.certificate.contains(PRIVATE_KEY));
             "works".to_owned()
         }
         Err(Wrong { is_key: true, why }) => format!("key: {why}"),
@@ -63,24 +63,30 @@ fn what_cannot_sign_is_refused() {
     let mut expired = good.clone();
     expired.not_after = now - Duration::days(1);
     check(&expired, "certificate: the certificate has expired (");
-    let mut early = good.clone();
-    early.not_before = now + Duration::days(1);
-    check(&early, "certificate: the certificate is valid only from");
-    let mut none = good.clone();
-    none.is_ca = IsCa::ExplicitNoCa;
+    let mut not_yet_valid = good.clone();
+    not_yet_valid.not_before = now + Duration::days(1);
     check(
-        &none,
+        &not_yet_valid,
+        "certificate: the certificate is valid only from",
+    );
+    let mut not_a_ca = good.clone();
+    not_a_ca.is_ca = IsCa::ExplicitNoCa;
+    check(
+        &not_a_ca,
         "certificate: the certificate is not a CA certificate",
     );
-    let mut other = good.clone();
-    other.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    let mut without_cert_sign = good.clone();
+    without_cert_sign.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     check(
-        &other,
+        &without_cert_sign,
         "certificate: the certificate may not sign others (keyCertSign)",
     );
-    let mut servers = good;
-    servers.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    check(&servers, "certificate: the CA may sign for servers only");
+    let mut server_only = good;
+    server_only.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    check(
+        &server_only,
+        "certificate: the CA may sign for servers only",
+    );
 }
 
 #[test]
@@ -97,11 +103,11 @@ fn files_as_people_save_them() {
     );
     // `openssl pkcs12` writes names in Latin-1 before the PEM block, so the file is not valid
     // UTF-8.
-    let named = [
+    let with_latin1_name = [
         b"Bag Attributes\n  name: M\xfcller\n",
         certificate.as_bytes(),
     ];
-    check(named.concat(), key, "works");
+    check(with_latin1_name.concat(), key, "works");
     check(format!("{certificate}{key}"), key, "works");
     let parameters = "-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n\
                       -----END EC PARAMETERS-----\n";
@@ -161,8 +167,8 @@ fn openssl(directory: &Path, arguments: &str) {
 fn keys_of_all_kinds() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
-    let check = |make: &str, expected: &str| {
-        openssl(directory, make);
+    let check = |generate_key_arguments: &str, expected: &str| {
+        openssl(directory, generate_key_arguments);
         let sign =
             "req -x509 -new -key key -passin pass:abcd -subj /CN=a -days 9 -out crt";
         openssl(directory, sign);
@@ -219,9 +225,9 @@ fn the_certificate_of_the_key_comes_first() {
         format!("{root_pem}{other}{team}{team}"),
     ] {
         let key = key.serialize_pem();
-        let judged = judge(&KeptAuthority { certificate, key }).unwrap();
+        let validated = judge(&KeptAuthority { certificate, key }).unwrap();
         let expected =
             [&team, &root_pem, &other].map(|it| certificates_in(it)[0].clone());
-        assert_eq!(certificates_in(&judged.certificate), expected);
+        assert_eq!(certificates_in(&validated.certificate), expected);
     }
 }

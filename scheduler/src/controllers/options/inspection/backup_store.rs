@@ -44,10 +44,10 @@ pub(super) async fn lacks_key_for_default_store(
 /// have one. Does not contact the backup store.
 pub(super) async fn validate_key_is_kept(
     current: &Options,
-    wanted: &Options,
+    proposed: &Options,
     secrets: &SecretReader,
 ) -> Result<(), String> {
-    let Some(new) = credentials(wanted, secrets).await else {
+    let Some(new) = credentials(proposed, secrets).await else {
         return Ok(());
     };
     if omits_key(&new)
@@ -103,9 +103,9 @@ fn omits_key(settings: &[(String, String)]) -> bool {
     !has_key(settings) && !allows_unencrypted(settings)
 }
 
-fn missing_key(although: &str) -> String {
+fn missing_key(evidence: &str) -> String {
     format!(
-        "AGE_SECRET_KEY is missing although {although}, so backups would stop. Add that key to backup.credentials, or switch \
+        "AGE_SECRET_KEY is missing although {evidence}, so backups would stop. Add that key to backup.credentials, or switch \
          the encryption off there with the line {ALLOW_UNENCRYPTED}=true"
     )
 }

@@ -31,10 +31,10 @@ pub(super) fn is_upgrade_by_version(
     else {
         return false;
     };
-    let is_named = new.etcd.uri.is_none()
+    let is_selected_by_version = new.etcd.uri.is_none()
         && new.etcd.version.is_some()
         && current.etcd_choice == Some(EtcdChoice::ByOptions);
-    is_named
+    is_selected_by_version
         && new.etcd.version != old.etcd.version
         && current.target.final_programs().version
             > previous.target.final_programs().version

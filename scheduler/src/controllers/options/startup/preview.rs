@@ -41,10 +41,11 @@ pub(crate) enum PreviewError {
 /// not be applied. The outer error is a failure of the state store.
 pub(crate) fn preview(
     store: &Store,
-    start: &StartOptions,
+    start_options: &StartOptions,
     findings: &InspectionFindings,
 ) -> Result<Result<Preview, PreviewError>, StoreError> {
-    let Some(service) = StoredService::read(store, start, &findings.binaries)? else {
+    let Some(service) = StoredService::read(store, start_options, &findings.binaries)?
+    else {
         return Ok(Err(PreviewError::NoStoredOptions));
     };
     let (Some(stored), Some(current)) = (&service.target, &service.current) else {
@@ -54,16 +55,16 @@ pub(crate) fn preview(
         Ok(permit) => permit,
         Err(refusals) => return Ok(Err(PreviewError::Refused(refusals))),
     };
-    let wanted = permit.configuration();
+    let proposed = permit.configuration();
     let mut changes = permit.changes().to_vec();
-    changes.extend(stored.new_defaults_in(&wanted.options));
-    if let Some((unchanged, _)) = options_of(stored) {
+    changes.extend(stored.new_defaults_in(&proposed.options));
+    if let Some((stored_options, _)) = options_of(stored) {
         let mut in_place_of_new_defaults =
-            etcd_config::changes(&unchanged, &current.options);
+            etcd_config::changes(&stored_options, &current.options);
         in_place_of_new_defaults.retain(|change| !changes.contains(change));
         changes.extend(in_place_of_new_defaults);
     }
-    if wanted.programs == current.programs {
+    if proposed.programs == current.programs {
         // The same binaries only come from another location, which affects the scheduler but no
         // member.
         for change in changes.iter_mut().filter(|change| names_a_binary(change)) {
@@ -80,7 +81,7 @@ pub(crate) fn preview(
     Ok(Ok(Preview {
         changes,
         present: current.programs.clone(),
-        wanted: wanted.programs.clone(),
+        wanted: proposed.programs.clone(),
         upgrade_path: model.upgrade_path(),
         members: affected_members(&model),
     }))

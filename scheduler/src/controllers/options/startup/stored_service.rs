@@ -22,6 +22,7 @@ pub(super) struct StoredService {
     pub(super) start: StartOptions,
     /// Whether the service options of this start differ from those of the previous start.
     pub(super) has_other_options: bool,
+    /// The state exactly as the state store has it, with its version number.
     pub(super) stored: StoredState,
     /// The stored state, in which the members' binaries have the download URLs and etcd versions
     /// that this start knows for them.

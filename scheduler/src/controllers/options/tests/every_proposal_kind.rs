@@ -46,11 +46,11 @@ fn case_of(rule: Rule, directory: &TempDir) -> Case {
         directory.path().join(name)
     };
     let missing = directory.path().join("missing");
-    let (none, tls) = (json!({}), json!({"etcd": {"tls_enabled": true}}));
+    let (no_options, tls) = (json!({}), json!({"etcd": {"tls_enabled": true}}));
     let with_tls = |etcd: Value| merged(tls.clone(), &json!({"etcd": etcd}));
-    let case = |current: &Value, wanted: Value, expected_text, refused_in| Case {
+    let case = |current: &Value, proposed: Value, expected_text, refused_in| Case {
         current: (current.clone(), "3.5.32"),
-        wanted: (wanted, "3.5.32"),
+        wanted: (proposed, "3.5.32"),
         is_on_dcos: false,
         expected_text,
         refused_in,
@@ -66,18 +66,18 @@ fn case_of(rule: Rule, directory: &TempDir) -> Case {
     match rule {
         Rule::Protection => case(
             &tls,
-            none.clone(),
+            no_options.clone(),
             "only switched off by name",
             "..x..xxxx.",
         ),
         Rule::Transition => case(
-            &none,
+            &no_options,
             json!({"node": {"count": 1}}),
             "allow_scale_in",
             "..x.xxxx.x",
         ),
         Rule::Combination => case(
-            &none,
+            &no_options,
             json!({"etcd": {"election_timeout": 60}}),
             "five times",
             "x.x.xxxx.x",
@@ -104,31 +104,31 @@ fn case_of(rule: Rule, directory: &TempDir) -> Case {
             "..x.xx.x.x",
         )),
         Rule::Quota => case(
-            &none,
+            &no_options,
             json!({"etcd": {"quota": 64}}),
             "a database has 64 MB",
             "....xxxx.x",
         ),
         Rule::StateLocation => {
-            let [current, wanted] = ["zk://a:1", "zk://a:1/moved"]
+            let [current, proposed] = ["zk://a:1", "zk://a:1/moved"]
                 .map(|url| json!({"scheduler": {"zookeeper": url}}));
             on_dcos(case(
                 &current,
-                wanted,
+                proposed,
                 "would start without it",
                 "....xxxx..",
             ))
         }
         Rule::Certificates => {
             let current = with_tls(json!({"client_cert_auth": true}));
-            let wanted = merged(
+            let proposed = merged(
                 current.clone(),
                 &json!({"etcd": {"auth_enabled": true, "root_password": missing}}),
             );
-            case(&current, wanted, "'etcd.root_password'", "x.x.xxxxxx")
+            case(&current, proposed, "'etcd.root_password'", "x.x.xxxxxx")
         }
         Rule::Secrets => case(
-            &none,
+            &no_options,
             json!({"etcd": {"root_password": missing}}),
             "'etcd.root_password'",
             "....xx.x.x",
@@ -139,11 +139,11 @@ fn case_of(rule: Rule, directory: &TempDir) -> Case {
                 file("with-key", &format!("{name}={key}")),
                 file("without-key", "AWS_REGION=a"),
             ];
-            let [current, wanted] =
+            let [current, proposed] =
                 files.map(|file| json!({"backup": {"credentials": file}}));
             case(
                 &current,
-                wanted,
+                proposed,
                 "although the current credentials have one",
                 "..x.xx.x..",
             )
@@ -151,7 +151,7 @@ fn case_of(rule: Rule, directory: &TempDir) -> Case {
         Rule::BackupStore => {
             let store =
                 json!({"backup": {"store": format!("file://{}", missing.display())}});
-            case(&none, store, "does not exist", "....xx.x.x")
+            case(&no_options, store, "does not exist", "....xx.x.x")
         }
     }
 }
@@ -253,21 +253,23 @@ impl Case {
     /// Submits the forbidden change as the given kind of proposal, and returns the text of the
     /// refusals. The match is exhaustive, so a new kind does not compile without an arm here.
     async fn refusals_in(&self, kind: ProposalKind) -> String {
-        let wanted = &self.wanted.0;
-        let file = merged(started(wanted).given.to_json(), wanted);
+        let proposed = &self.wanted.0;
+        let file = merged(started(proposed).given.to_json(), proposed);
         let text = file.to_string().into_bytes();
         match kind {
             ProposalKind::FirstStart => {
-                self.refusals_of_start(&Service::new(), &self.start(wanted, false))
+                self.refusals_of_start(&Service::new(), &self.start(proposed, false))
                     .await
             }
             ProposalKind::Removal => {
-                self.refusals_of_start(&Service::new(), &self.start(wanted, true))
+                self.refusals_of_start(&Service::new(), &self.start(proposed, true))
                     .await
             }
             ProposalKind::Start => {
-                let other =
-                    merged(wanted.clone(), &json!({"service": {"update_timeout": 700}}));
+                let other = merged(
+                    proposed.clone(),
+                    &json!({"service": {"update_timeout": 700}}),
+                );
                 self.refusals_of_start(
                     &self.running_service(),
                     &self.start(&other, false),
@@ -276,7 +278,7 @@ impl Case {
             }
             ProposalKind::Restart => {
                 let mut start = self.start(&self.current.0, false);
-                start.options = start.options.in_process_of(&started(wanted).options);
+                start.options = start.options.in_process_of(&started(proposed).options);
                 self.refusals_of_start(&self.running_service(), &start)
                     .await
             }
@@ -321,12 +323,12 @@ impl Case {
     async fn refusals_in_web_form(&self) -> String {
         let given = started(&self.wanted.0).given;
         let options = given.applied_to(&Options::default());
-        let typed = |row: &etcd_config::OptionRow| match (row.value)(&options) {
+        let to_form_field = |row: &etcd_config::OptionRow| match (row.value)(&options) {
             etcd_config::Value::Text(text) => (row.name.to_owned(), text),
             etcd_config::Value::List(items) => (row.name.to_owned(), items.join(",")),
             value => (row.name.to_owned(), value.to_string()),
         };
-        let fields = Vec::from_iter(given.rows().map(typed));
+        let fields = Vec::from_iter(given.rows().map(to_form_field));
         self.refusals_of_request(|start, current| {
             let edited = crate::web_ui::options::changed(&current.options, &fields);
             proposals::merge(start, current, edited.to_string().as_bytes())

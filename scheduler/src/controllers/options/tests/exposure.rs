@@ -133,8 +133,8 @@ fn on_dcos_client_certificates_need_a_protected_state_and_protected_backups() {
             findings,
         );
         assert_eq!(refusals.len(), expected.len(), "{refusals:?}");
-        for (refusal, words) in refusals.iter().zip(expected) {
-            assert!(refusal.contains(words), "{refusal}");
+        for (refusal, expected_text) in refusals.iter().zip(expected) {
+            assert!(refusal.contains(expected_text), "{refusal}");
         }
     }
 
@@ -145,11 +145,11 @@ fn on_dcos_client_certificates_need_a_protected_state_and_protected_backups() {
         refusals(&protected, &on_dcos(&without_store, false), &usual()).len(),
         1
     );
-    let locally = |options: &Value| on_dcos(options, true);
+    let on_local_dcos = |options: &Value| on_dcos(options, true);
     assert_eq!(
         refusals(
-            &locally(&json!({})),
-            &locally(&with_certificates(&json!({}))),
+            &on_local_dcos(&json!({})),
+            &on_local_dcos(&with_certificates(&json!({}))),
             &usual()
         ),
         [""; 0]

@@ -38,23 +38,27 @@ fn a_hazard_is_refused_unless_the_service_has_it_already() {
             assert!(refusal.contains(reason), "{refusal}");
         }
 
-        let earlier = Service::new();
+        let earlier_service = Service::new();
         let stored = stored_target(
             &start.options,
             &start.given,
             served.binaries.programs.clone(),
         );
-        earlier
+        earlier_service
             .store
             .put_sample_target(&stored.id(), &stored)
             .unwrap();
-        earlier
+        earlier_service
             .store
             .save(&PersistedState::new(stored.id()), 0)
             .unwrap();
         let changed = merged(file(3, 150), &hazardous);
-        check(&earlier.start_with(&changed, &served), (3, 150), &[]);
-        earlier.put(&changed, &file(5, 150), false).unwrap();
+        check(
+            &earlier_service.start_with(&changed, &served),
+            (3, 150),
+            &[],
+        );
+        earlier_service.put(&changed, &file(5, 150), false).unwrap();
     }
 }
 

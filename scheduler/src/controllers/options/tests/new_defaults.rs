@@ -8,6 +8,7 @@ use super::*;
 const TWO_WEEKS: u64 = 1_209_600;
 const TEN_YEARS: u64 = 315_360_000;
 const TIMEOUT: &str = "scheduler.framework_failover_timeout";
+/// The Marathon app ID on each platform: none on plain Mesos, and one on DC/OS.
 const PLATFORMS: [Option<&str>; 2] = [None, Some("/etcd")];
 
 /// Returns the start options for an operator's `options`. If `app` names a Marathon app (DC/OS),
@@ -94,13 +95,13 @@ fn the_retention_that_cosmos_filled_in_for_1_7_0_does_not_count() {
                 !KEEP_OPTIONS.contains(&row.name) || by_operator.contains(row.name)
             });
             for _ in 0..2 {
-                let beginning = begin(&service.store, &start, &usual()).unwrap();
+                let initial = begin(&service.store, &start, &usual()).unwrap();
                 assert_eq!(
-                    beginning.model.observed.target_errors.is_empty(),
+                    initial.model.observed.target_errors.is_empty(),
                     members == 5
                 );
                 let given = service.current_target().1.given_options();
-                let keep = beginning
+                let keep = initial
                     .options
                     .backup
                     .keep_counts(|name| given.contains(name));
@@ -113,8 +114,8 @@ fn the_retention_that_cosmos_filled_in_for_1_7_0_does_not_count() {
     }
 }
 
-fn announced(beginning: &InitialState) -> Vec<&str> {
-    let changes = beginning.new_defaults.iter();
+fn announced(initial: &InitialState) -> Vec<&str> {
+    let changes = initial.new_defaults.iter();
     changes.map(|change| change.option).collect()
 }
 
@@ -162,8 +163,8 @@ fn a_value_that_an_operator_has_set_stays() {
         for timeout in [TWO_WEEKS, 3600] {
             let options = json!({"scheduler": {"framework_failover_timeout": timeout}});
             let first = stored_by_1_7_0(app, &options).upgrade(app, &options);
-            let held = first.options.scheduler.framework_failover_timeout;
-            assert_eq!(held, Seconds(timeout));
+            let in_force = first.options.scheduler.framework_failover_timeout;
+            assert_eq!(in_force, Seconds(timeout));
             assert!(!announced(&first).contains(&TIMEOUT));
         }
     }
@@ -177,10 +178,10 @@ fn the_upgrade_can_switch_a_new_option_off_even_if_its_other_options_are_refused
             let options =
                 json!({"node": {"count": count}, "etcd": {"reclaim_history": false}});
             for _ in 0..2 {
-                let beginning = service.upgrade(app, &options);
-                check(&beginning, (3, 100), errors);
-                assert!(beginning.model.target.keeps_history);
-                assert!(!announced(&beginning).contains(&"etcd.reclaim_history"));
+                let initial = service.upgrade(app, &options);
+                check(&initial, (3, 100), errors);
+                assert!(initial.model.target.keeps_history);
+                assert!(!announced(&initial).contains(&"etcd.reclaim_history"));
             }
         }
     }
@@ -199,8 +200,8 @@ fn the_upgrade_can_switch_a_new_option_off_even_if_the_stored_options_are_unread
         .store
         .save(&PersistedState::new(stored.id()), 1)
         .unwrap();
-    let beginning = service.upgrade(None, &json!({"etcd": {"reclaim_history": false}}));
-    assert!(beginning.model.target.keeps_history);
+    let initial = service.upgrade(None, &json!({"etcd": {"reclaim_history": false}}));
+    assert!(initial.model.target.keeps_history);
 }
 
 #[test]

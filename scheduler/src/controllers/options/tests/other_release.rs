@@ -78,11 +78,11 @@ fn no_start_changes_a_target_whose_options_are_unreadable() {
         let before = service.start(&merged(with_tls(5), &tuned)).model.target;
         service.patch(&patch);
         let stored = service.current();
-        let beginning = service.start_with(&file(3, 200), &served("b", "3.6.17", "f"));
-        check(&beginning, (5, 100), &[unreadable::ADVICE]);
-        assert_eq!(beginning.model.target, before);
+        let initial = service.start_with(&file(3, 200), &served("b", "3.6.17", "f"));
+        check(&initial, (5, 100), &[unreadable::ADVICE]);
+        assert_eq!(initial.model.target, before);
         assert_eq!(service.current(), stored);
-        let mut derived = target(&beginning.options, usual().binaries.programs);
+        let mut derived = target(&initial.options, usual().binaries.programs);
         derived
             .missing_protections
             .clone_from(&before.missing_protections);
@@ -95,9 +95,9 @@ fn members_stay_as_they_are_if_their_target_is_lost() {
     let service = Service::new();
     service.store.save(&samples::formed_state(), 0).unwrap();
     for _ in 0..2 {
-        let beginning = service.start(&file(1, 200));
-        check(&beginning, (3, 100), &[unreadable::ADVICE]);
-        let keep = beginning.options.backup.keep_counts(|_| false);
+        let initial = service.start(&file(1, 200));
+        check(&initial, (3, 100), &[unreadable::ADVICE]);
+        let keep = initial.options.backup.keep_counts(|_| false);
         assert!(keep.to_string().starts_with("all backups"));
     }
 }

@@ -25,42 +25,56 @@ const SIMULATED: &str =
 
 #[test]
 fn every_code_has_a_trigger() {
-    let mut seen = BTreeSet::from_iter(SIMULATED.lines().map(Code::named));
+    let mut covered_codes = BTreeSet::from_iter(SIMULATED.lines().map(Code::named));
     // Some codes need no trigger, since the default options already fail some of the `doctor`
     // checks.
-    seen.extend(codes(&scheduler::conditions_after(|_| {})));
+    covered_codes.extend(codes(&scheduler::conditions_after(|_| {})));
 
     let failures = [
-        check(model::TRIGGERS, |_| {}, model::conditions_after, &mut seen),
+        check(
+            model::TRIGGERS,
+            |_| {},
+            model::conditions_after,
+            &mut covered_codes,
+        ),
         check(
             scheduler::TRIGGERS,
             |_| {},
             scheduler::conditions_after,
-            &mut seen,
+            &mut covered_codes,
         ),
-        check(facts::TRIGGERS, |_| {}, facts::conditions_after, &mut seen),
+        check(
+            facts::TRIGGERS,
+            |_| {},
+            facts::conditions_after,
+            &mut covered_codes,
+        ),
     ]
     .concat();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 
-    let missing = Vec::from_iter(Code::ALL.iter().filter(|code| !seen.contains(code)));
+    let missing = Vec::from_iter(
+        Code::ALL
+            .iter()
+            .filter(|code| !covered_codes.contains(code)),
+    );
     assert!(missing.is_empty(), "no trigger for {missing:?}");
 }
 
-/// Runs each trigger, and adds its code to `seen` if the code appears. Returns an error message for
-/// each trigger that does not cause its code.
+/// Runs each trigger, and adds its code to `covered_codes` if the code appears. Returns an error
+/// message for each trigger that does not cause its code.
 fn check<Trigger: Copy>(
     rows: &[(Code, Trigger)],
     no_change: Trigger,
     conditions_after: fn(Trigger) -> Vec<Condition>,
-    seen: &mut BTreeSet<Code>,
+    covered_codes: &mut BTreeSet<Code>,
 ) -> Vec<String> {
     let before = codes(&conditions_after(no_change));
     let mut failures = Vec::new();
     for (code, trigger) in rows {
         let added = &codes(&conditions_after(*trigger)) - &before;
         if added.contains(code) {
-            seen.insert(*code);
+            covered_codes.insert(*code);
         } else {
             failures.push(format!("the trigger of {code} adds only {added:?}"));
         }

@@ -126,15 +126,15 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     }),
     (Code::ManyOpenFiles, |scenario| {
         let now = scenario.model.clock;
-        let room = scenario
+        let disk_report = scenario
             .model
             .seen_mut(POD)
             .unwrap()
             .disk_space_report
             .as_mut()
             .unwrap();
-        room.at = now;
-        room.etcd = Some(EtcdSigns {
+        disk_report.at = now;
+        disk_report.etcd = Some(EtcdSigns {
             serves: true,
             open_files: Some(OpenFiles {
                 used: 900,
@@ -455,14 +455,14 @@ fn enable_tls(scenario: &mut Scenario) {
     }
 }
 
-/// Makes each member's peer port present a certificate that the CA number `authority` has issued,
-/// and that expires in `days_left` days.
-fn present_certificates(scenario: &mut Scenario, authority: u32, days_left: u64) {
+/// Makes each member's peer port present a certificate that the CA number `ca_generation` has
+/// issued, and that expires in `days_left` days.
+fn present_certificates(scenario: &mut Scenario, ca_generation: u32, days_left: u64) {
     let valid_for = Duration::from_secs(days_left * 86_400);
     for pod in PODS {
         let peers = Some(CertificateSeen {
             serial: String::new(),
-            authority: Some(authority),
+            authority: Some(ca_generation),
             expires: scenario.model.clock.plus(valid_for),
         });
         let seen = CertificatesSeen {
@@ -493,7 +493,7 @@ fn a_denied_reservation_names_its_permission_at_once_and_is_no_volume() {
     let conditions = conditions_after(|scenario| {
         drop_reservations(scenario, 1);
         let mut placement = placement(POD);
-        for (id, words) in [
+        for (id, message) in [
             (
                 placement.reserve_operation(),
                 "OPERATION_ERROR: Not authorized to reserve resources",
@@ -507,17 +507,21 @@ fn a_denied_reservation_names_its_permission_at_once_and_is_no_volume() {
                 etcd_planner::model::event::OperationStatus {
                     id,
                     verdict: etcd_planner::model::event::OperationVerdict::Failed,
-                    words: words.into(),
+                    words: message.into(),
                 },
             ));
         }
         placement.reservation_id = ReservationId("never-granted".into());
         placement.stage =
             etcd_planner::model::state::PlacementStage::Requested(scenario.model.clock);
-        let former =
+        let retained_volume =
             Volume::left_by(POD.pod(), placement, scenario.model.clock, "refused")
                 .unused();
-        scenario.model.state.edit_left_volumes().push(former);
+        scenario
+            .model
+            .state
+            .edit_left_volumes()
+            .push(retained_volume);
     });
     let refused = conditions
         .iter()

@@ -106,14 +106,14 @@ impl Scenario {
     /// Like [`Scenario::plan`], but adds `effects` to the planner's decision.
     pub(super) fn plan_with(&mut self, effects: Vec<etcd_planner::Effect>) -> Published {
         let now = self.model.clock;
-        let turn = Turn {
+        let pass_context = Turn {
             now,
             entropy: now.0.into(),
             identify_initial_members: |token, initial_members| {
                 Ok(etcd_admin::static_birth(token, initial_members))
             },
         };
-        let mut decision = plan(&self.model, &turn);
+        let mut decision = plan(&self.model, &pass_context);
         decision.effects.extend(effects);
         let facts = SchedulerFacts::after(&decision);
         let effects = self.model.absorb(decision, now);

@@ -242,6 +242,7 @@ pub(super) fn conditions_after(trigger: Trigger) -> Vec<Condition> {
         .conditions
 }
 
+/// The test fixture that the triggers change: the API's state, a runtime and a temporary directory.
 pub(super) struct Scheduler {
     state: ApiState,
     runtime: Runtime,
