@@ -1,5 +1,5 @@
 //! Samples of the service's health and load over the last day, for the web UI's plots. They are
-//! kept in a bounded buffer in memory, and the module `past` persists them for the next scheduler.
+//! kept in a bounded buffer in memory, and the module `persisted_history` persists them for the next scheduler.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -33,7 +33,7 @@ const SLOW_FSYNC_SECONDS: f64 = 0.1;
 /// An idle member has too few writes for a meaningful mean.
 const MIN_TOTAL_FSYNC_SECONDS: f64 = 1.0;
 
-/// The service's health and load at one point in time. Samples are persisted by the module `past`.
+/// The service's health and load at one point in time. Samples are persisted by the module `persisted_history`.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Sample {
     pub(crate) at: Timestamp,
@@ -59,6 +59,7 @@ pub(crate) struct History {
     fewest_healthy: Mutex<Option<u32>>,
 }
 
+/// One cumulative counter for each member, or its growth between two polls.
 type MemberCounters = BTreeMap<SlotName, Total>;
 
 impl History {
@@ -120,21 +121,21 @@ impl History {
     /// Returns the pod's mean WAL fsync time between the last two samples, or `None` unless its
     /// disk counts as slow.
     pub(crate) fn slow_write_ms(&self, pod: SlotName) -> Option<u64> {
-        let written = self.written.lock();
-        let Total { sum, count } = *written.get(&pod)?;
+        let fsyncs = self.written.lock();
+        let Total { sum, count } = *fsyncs.get(&pod)?;
         let mean = sum / count;
         (mean >= SLOW_FSYNC_SECONDS && sum >= MIN_TOTAL_FSYNC_SECONDS)
             .then_some((mean * 1e3) as u64)
     }
 
-    /// Records a sample. `written` has each member's WAL fsyncs since the previous sample.
+    /// Records a sample. `fsyncs` has each member's WAL fsyncs since the previous sample.
     pub(crate) fn record_sample(
         &self,
         now: &Published,
-        written: MemberCounters,
+        fsyncs: MemberCounters,
         requests_per_s: Option<u32>,
     ) {
-        let current = sample(now, slowest_fsync_us(&written));
+        let current = sample(now, slowest_fsync_us(&fsyncs));
         let fewest = self
             .fewest_healthy()
             .as_mut()
@@ -144,7 +145,7 @@ impl History {
             healthy: current.healthy.min(fewest.unwrap_or(u32::MAX)),
             ..current
         });
-        *self.written.lock() = written;
+        *self.written.lock() = fsyncs;
     }
 
     fn push_sample(&self, sample: Sample) {
@@ -171,18 +172,18 @@ impl History {
     }
 
     async fn take_samples(&self, published: PublishedReceiver, tls: &MemberTls) {
-        let mut before = Default::default();
+        let mut previous_totals = Default::default();
         while published.has_changed().is_ok() {
             let now = freshness::current(&published);
             if self.has_probe_results(&now) {
                 let totals = totals(&now, tls).await;
-                let (writes, requests) = &before;
+                let (writes, requests) = &previous_totals;
                 self.record_sample(
                     &now,
                     counter_deltas(writes, &totals.0),
                     rate(&counter_deltas(requests, &totals.1)),
                 );
-                before = totals;
+                previous_totals = totals;
             }
             tokio::time::sleep(SAMPLE_INTERVAL).await;
         }
@@ -203,7 +204,7 @@ async fn totals(
     tls: &MemberTls,
 ) -> (MemberCounters, MemberCounters) {
     let members = running_members(published).into_iter();
-    let asked = members.map(|(pod, url)| async move {
+    let fetches = members.map(|(pod, url)| async move {
         let metrics = client::metrics(tls, &url, METRICS_TIMEOUT).await?;
         let requests = Total {
             sum: metrics_page::requests(&metrics),
@@ -214,24 +215,24 @@ async fn totals(
             (pod, requests),
         ))
     });
-    join_all(asked).await.into_iter().flatten().collect()
+    join_all(fetches).await.into_iter().flatten().collect()
 }
 
 /// Returns how much each member's counters have grown between two polls. Members whose `count` has
 /// not grown are left out.
 fn counter_deltas(before: &MemberCounters, now: &MemberCounters) -> MemberCounters {
-    let written = now.iter().filter_map(|(pod, now)| {
+    let deltas = now.iter().filter_map(|(pod, now)| {
         let before = before.get(pod)?;
         let (sum, count) = (now.sum - before.sum, now.count - before.count);
         // A negative difference means that the member has restarted, which resets its counters.
         (count > 0.0 && sum >= 0.0).then_some((*pod, Total { sum, count }))
     });
-    written.collect()
+    deltas.collect()
 }
 
 /// Returns the mean WAL fsync time of the slowest member, in microseconds.
-fn slowest_fsync_us(written: &MemberCounters) -> Option<u32> {
-    written
+fn slowest_fsync_us(fsyncs: &MemberCounters) -> Option<u32> {
+    fsyncs
         .values()
         .map(|it| (it.sum / it.count * 1e6) as u32)
         .max()
@@ -270,7 +271,7 @@ mod tests {
         down.status.health.healthy.clear();
         down.probes.clear();
         let history = History::default();
-        let shown = || {
+        let healthy_counts = || {
             history
                 .up_to(&up)
                 .iter()
@@ -283,10 +284,10 @@ mod tests {
         history.record_sample(&up, MemberCounters::new(), None);
         history.observe(&down);
         history.observe(&up);
-        assert_eq!(shown(), [3, 0, 3]);
+        assert_eq!(healthy_counts(), [3, 0, 3]);
         history.record_sample(&up, MemberCounters::new(), None);
         history.record_sample(&up, MemberCounters::new(), None);
-        assert_eq!(shown(), [3, 0, 3, 3]);
+        assert_eq!(healthy_counts(), [3, 0, 3, 3]);
     }
     use crate::samples;
 

@@ -65,11 +65,11 @@ impl PersistedHistory {
     pub(crate) fn read(store: &Arc<Store>) -> JoinHandle<PersistedHistory> {
         let store = Arc::clone(store);
         task::spawn_blocking(move || {
-            let packed = store.stored_history();
-            let past = packed.and_then(|it| {
+            let compressed = store.stored_history();
+            let history = compressed.and_then(|it| {
                 it.map(|it| PersistedHistory::decompress(&it)).transpose()
             });
-            past.map(Option::unwrap_or_default).unwrap_or_else(|error| {
+            history.map(Option::unwrap_or_default).unwrap_or_else(|error| {
                 warn!(%error, "the events and samples from before this start are lost");
                 PersistedHistory::default()
             })
@@ -94,34 +94,32 @@ impl PersistedHistory {
     fn compress(mut self) -> io::Result<Vec<u8>> {
         loop {
             let json = serde_json::to_vec(&self)?;
-            let packed = zstd::bulk::compress(&json, 0)?;
+            let compressed = zstd::bulk::compress(&json, 0)?;
             let fits =
-                packed.len() <= HISTORY_LIMIT_BYTES && json.len() <= MAX_JSON_BYTES;
+                compressed.len() <= HISTORY_LIMIT_BYTES && json.len() <= MAX_JSON_BYTES;
             if fits || self.events.is_empty() {
-                return Ok(packed);
+                return Ok(compressed);
             }
             self.events.drain(..self.events.len().div_ceil(2));
         }
     }
 
-    fn decompress(packed: &[u8]) -> io::Result<PersistedHistory> {
+    fn decompress(compressed: &[u8]) -> io::Result<PersistedHistory> {
         let mut json = Vec::new();
-        let unpacked = zstd::Decoder::new(packed)?;
-        unpacked
-            .take(MAX_JSON_BYTES as u64)
-            .read_to_end(&mut json)?;
+        let decoder = zstd::Decoder::new(compressed)?;
+        decoder.take(MAX_JSON_BYTES as u64).read_to_end(&mut json)?;
         let FormatOnly { format } = serde_json::from_slice(&json)?;
         if format != FORMAT {
             let why = format!("another release wrote them in format {format}");
             return Err(io::Error::other(why));
         }
-        let mut past: PersistedHistory = serde_json::from_slice(&json)?;
+        let mut history: PersistedHistory = serde_json::from_slice(&json)?;
         // Drop the events of kinds that only newer releases know.
-        past.events.retain(|event| event.what != What::Unknown);
-        if !past.is_redacted {
-            past.events.iter_mut().for_each(redaction::redact_event);
+        history.events.retain(|event| event.what != What::Unknown);
+        if !history.is_redacted {
+            history.events.iter_mut().for_each(redaction::redact_event);
         }
-        Ok(past)
+        Ok(history)
     }
 }
 
@@ -138,14 +136,14 @@ pub(crate) struct HistoryWriter {
 impl HistoryWriter {
     /// Writes the events and samples periodically, so that few are lost if the scheduler is killed.
     pub(crate) async fn write_periodically(self) {
-        let (mut news, mut failed) = (self.events.news(), false);
+        let (mut new_events, mut failed) = (self.events.news(), false);
         loop {
             if !failed {
                 // A write follows both after a new event and after the timeout.
-                let _ = time::timeout(IDLE_WRITE_INTERVAL, news.changed()).await;
+                let _ = time::timeout(IDLE_WRITE_INTERVAL, new_events.changed()).await;
             }
             time::sleep(WRITE_DELAY).await;
-            news.mark_unchanged();
+            new_events.mark_unchanged();
             failed = !self.write(false, !failed).await;
             time::sleep(PAUSE_AFTER_WRITE).await;
         }
@@ -165,7 +163,7 @@ impl HistoryWriter {
             return true;
         }
         let (events, whole_from) = self.events.all();
-        let past = PersistedHistory {
+        let history = PersistedHistory {
             format: FORMAT,
             whole_from: is_clean_shutdown.then_some(whole_from),
             is_redacted: true,
@@ -173,21 +171,21 @@ impl HistoryWriter {
             samples: self.history.all(),
         };
         let store = Arc::clone(&self.store);
-        let written = task::spawn_blocking(move || {
+        let write_result = task::spawn_blocking(move || {
             let started = std::time::Instant::now();
-            let packed = past.compress()?;
-            store.put_history(&packed)?;
-            let (bytes, took) = (packed.len(), started.elapsed());
+            let compressed = history.compress()?;
+            store.put_history(&compressed)?;
+            let (bytes, took) = (compressed.len(), started.elapsed());
             debug!(bytes, ?took, "events and samples are written");
             Ok::<_, io::Error>(())
         });
-        let written = written.await.map_err(io::Error::other).flatten();
-        if let Err(error) = &written
+        let write_result = write_result.await.map_err(io::Error::other).flatten();
+        if let Err(error) = &write_result
             && warn_on_failure
         {
             warn!(%error, "the next scheduler will not know the newest events and samples");
         }
-        written.is_ok()
+        write_result.is_ok()
     }
 }
 
@@ -247,13 +245,13 @@ mod tests {
 
     #[test]
     fn a_full_day_is_small() {
-        let whole = past(EVENTS_KEPT as u64, |_| {
+        let history = past(EVENTS_KEPT as u64, |_| {
             "an operator asked for it".to_owned()
         });
-        let json = serde_json::to_vec(&whole).unwrap();
-        let (events, samples) = (whole.events.clone(), whole.samples.clone());
+        let json = serde_json::to_vec(&history).unwrap();
+        let (events, samples) = (history.events.clone(), history.samples.clone());
         let started = std::time::Instant::now();
-        let packed = whole.compress().unwrap();
+        let packed = history.compress().unwrap();
         println!(
             "{} bytes of {} in {:?}",
             packed.len(),
@@ -308,9 +306,9 @@ mod tests {
             if let Some(stored) = stored {
                 store.put_history(stored).unwrap();
             }
-            let past = PersistedHistory::read(&store).await.unwrap();
-            let (events, _) =
-                past.into_event_log_and_history("2", START.plus(Duration::from_secs(1)));
+            let history = PersistedHistory::read(&store).await.unwrap();
+            let (events, _) = history
+                .into_event_log_and_history("2", START.plus(Duration::from_secs(1)));
             events.after(None, EVENTS_KEPT).events.len()
         };
         assert_eq!(events(None).await, 1);

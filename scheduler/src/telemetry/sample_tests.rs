@@ -9,9 +9,9 @@ async fn no_event_or_sample_of_1_7_0_is_lost() {
     let state = State::new();
     let sample = release::read("state/scheduler.past");
     std::fs::write(state.directory().join("scheduler.past"), sample).unwrap();
-    let past = PersistedHistory::read(&state.open()).await.unwrap();
+    let persisted = PersistedHistory::read(&state.open()).await.unwrap();
     let (events, history) =
-        past.into_event_log_and_history("next", Timestamp(1_799_162_000_000));
+        persisted.into_event_log_and_history("next", Timestamp(1_799_162_000_000));
 
     // Count the events, because an event of an unknown kind would be dropped silently.
     let (mut events, _) = events.all();

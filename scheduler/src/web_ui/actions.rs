@@ -33,12 +33,12 @@ pub(super) struct ActionForm {
 }
 
 /// Renders a button that leads to the preview of an action. Renders nothing for read-only users.
-pub(super) fn button(scope: Scope, action: &str, on: &str, label: &str) -> Html {
+pub(super) fn button(scope: Scope, action: &str, object: &str, label: &str) -> Html {
     html! {
         @if scope >= Scope::Operate {
             form.action action="ask" {
                 input type="hidden" name="do" value=(action);
-                input type="hidden" name="on" value=(on);
+                input type="hidden" name="on" value=(object);
                 button.plain { (label) }
             }
         }
@@ -67,13 +67,13 @@ fn command_lines(action: &Action, text: &str) -> Html {
     let Some(cli) = &action.cli else {
         return html! {};
     };
-    let is_named = |flag: &&&str| {
+    let is_mentioned = |flag: &&&str| {
         flag.split(' ')
             .next()
             .is_some_and(|name| text.contains(name))
     };
     html! {
-        @for flag in cli.flags.iter().filter(is_named) {
+        @for flag in cli.flags.iter().filter(is_mentioned) {
             p { "With the CLI: " (copyable(&format!("{CLI} {} {flag}", cli.command))) }
         }
     }
@@ -91,7 +91,7 @@ fn authorized_action(request: &ActionForm, scope: Scope) -> Result<Action, Refus
 pub(super) async fn show_preview(
     Authorized(PreviewAction { action, on }): Authorized<PreviewAction>,
     State(state): State<ApiState>,
-    Extension(by): Extension<Actor>,
+    Extension(actor): Extension<Actor>,
     Extension(scope): Extension<Scope>,
     headers: HeaderMap,
 ) -> Response {
@@ -108,10 +108,10 @@ pub(super) async fn show_preview(
     };
     let preview = match &action.command {
         Some(Command::Restore { .. }) => {
-            restore_preview::preview(&state, by, &request.on, scope).await
+            restore_preview::preview(&state, actor, &request.on, scope).await
         }
         Some(command) => {
-            let remarks = asking::preview(&state, by, command.clone()).await;
+            let remarks = asking::preview(&state, actor, command.clone()).await;
             Preview::of(
                 remarks
                     .map(Vec::from_iter)
@@ -166,11 +166,11 @@ fn confirmation(request: &ActionForm, action: &Action) -> Html {
 pub(super) async fn submit(
     _: Authorized<SubmitAction>,
     State(state): State<ApiState>,
-    Extension(by): Extension<Actor>,
+    Extension(actor): Extension<Actor>,
     Extension(scope): Extension<Scope>,
     Form(request): Form<ActionForm>,
 ) -> Response {
-    let done = match authorized_action(&request, scope) {
+    let result = match authorized_action(&request, scope) {
         Ok(Action {
             risk: Some(risk), ..
         }) if request.sure.is_none() => {
@@ -178,15 +178,15 @@ pub(super) async fn submit(
             return super::refused(&format!("Confirm this first: {risk}"), answer);
         }
         Ok(action) => match action.command {
-            Some(command) => commands::submit(&state, by, command)
+            Some(command) => commands::submit(&state, actor, command)
                 .await
                 .map(drop)
                 .map_err(Refused::from),
-            None => backups::start_backup(&state, by, None).await.map(drop),
+            None => backups::start_backup(&state, actor, None).await.map(drop),
         },
         Err(refusal) => Err(refusal.into()),
     };
-    match done {
+    match result {
         Ok(()) => (StatusCode::SEE_OTHER, [(header::LOCATION, "./")]).into_response(),
         Err(refused) => Location::default().explain(refused).await,
     }

@@ -93,7 +93,7 @@ fn table(overview: &BackupOverview, scope: Scope, now: u64) -> Html {
 }
 
 fn row(backup: &Backup, scope: Scope, now: u64) -> Html {
-    let (tone, word) = match (backup.state, &backup.verified) {
+    let (css_class, state_label) = match (backup.state, &backup.verified) {
         (BackupState::Running, _) => ("busy", "in progress"),
         (BackupState::Failed, _) => ("bad", "failed"),
         (BackupState::Complete, _) if backup.unrestorable.is_some() => {
@@ -112,7 +112,7 @@ fn row(backup: &Backup, scope: Scope, now: u64) -> Html {
             div {
                 h2 { (backup.id) }
                 p {
-                    span class={ "mark " (tone) } { (word) } " "
+                    span class={ "mark " (css_class) } { (state_label) } " "
                     (since(backup.begun_at_ms, now)) " ago, "
                     @if backup.database_bytes < 1 << 20 { "under 1 MB" } @else { (bytes(backup.database_bytes)) }
                     @if let Some(keys) = backup.content.as_ref().and_then(|it| it.keys) { ", " (keys) @if keys == 1 { " key" } @else { " keys" } }

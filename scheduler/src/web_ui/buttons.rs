@@ -53,69 +53,69 @@ pub(super) struct CliCommand {
 }
 
 impl Action {
-    /// Returns the action of the button `name`, applied to the pod, agent, plan or backup `on`.
+    /// Returns the action of the button `name`, applied to the pod, agent, plan or backup `object`.
     /// Returns `None` if either is invalid.
-    pub(super) fn parse(name: &str, on: &str) -> Option<Self> {
-        let pod = || Pod::try_from(on.to_owned()).ok().map(|pod| pod.0);
-        let target = (!on.is_empty()).then(|| on.to_owned());
+    pub(super) fn parse(name: &str, object: &str) -> Option<Self> {
+        let pod = || Pod::try_from(object.to_owned()).ok().map(|pod| pod.0);
+        let target = (!object.is_empty()).then(|| object.to_owned());
         Some(match name {
             "restart" => Self::from_request::<RestartPod>(
-                format!("Restart {on}"),
+                format!("Restart {object}"),
                 Command::RestartPod { pod: pod()? },
             )
-            .with_flags(format!("pod restart {on}"), &["--force"]),
+            .with_flags(format!("pod restart {object}"), &["--force"]),
             "replace" => Self::from_request::<ReplacePod>(
-                format!("Replace {on}"),
+                format!("Replace {object}"),
                 Command::replace(pod()?, NewPlace::Any),
             )
             .with_flags(
-                format!("pod replace {on}"),
+                format!("pod replace {object}"),
                 &["--to HOST", "--force", "--in-place"],
             )
             .with_risk(DELETES_OLD_MEMBER),
             "reset" => Self::from_request::<ResetPod>(
-                format!("Reset {on}"),
+                format!("Reset {object}"),
                 Command::replace(pod()?, NewPlace::InPlace),
             )
             .with_risk(DELETES_OLD_MEMBER),
             "keep" => Self::from_request::<CancelReplacement>(
-                format!("Keep the old member of {on}"),
+                format!("Keep the old member of {object}"),
                 Command::CancelReplace { pod: pod()? },
             ),
             "pause" => Self::from_request::<PausePod>(
-                format!("Pause {on}"),
+                format!("Pause {object}"),
                 Command::PausePod { pod: pod()? },
             ),
             "resume" => Self::from_request::<ResumePod>(
-                format!("Resume {on}"),
+                format!("Resume {object}"),
                 Command::ResumePod { pod: pod()? },
             ),
             "drain" => {
                 let command = Command::DrainAgent {
                     host: Hostname(target?),
                 };
-                Self::from_request::<DrainAgent>(format!("Drain agent {on}"), command)
+                Self::from_request::<DrainAgent>(format!("Drain agent {object}"), command)
                     .with_risk(DELETES_OLD_MEMBER)
             }
-            "start" if on == PlanName::RollingRestart.as_str() => {
-                Self::of_plan("Start", PlanVerb::Start, on, "Restart all members.")?
+            "start" if object == PlanName::RollingRestart.as_str() => {
+                Self::of_plan("Start", PlanVerb::Start, object, "Restart all members.")?
             }
             "start" => Self::of_plan(
                 "Start",
                 PlanVerb::Start,
-                on,
+                object,
                 "Start a plan. A complete plan starts again.",
             )?,
             "interrupt" => Self::of_plan(
                 "Pause",
                 PlanVerb::Interrupt,
-                on,
+                object,
                 "Pause a plan, a phase or a step. Steps that have begun are finished.",
             )?,
             "continue" => Self::of_plan(
                 "Continue",
                 PlanVerb::Continue,
-                on,
+                object,
                 "Resume after a pause, or approve the next stage of a canary.",
             )?,
             "defragment" => {
@@ -147,8 +147,8 @@ impl Action {
                     backup: target?,
                     ..Restore::default()
                 };
-                Self::from_plan_start::<Restore>(format!("Restore backup {on}"), plan_starts::restore(&request).ok()?)
-                    .with_flags(restore_command(on), RESTORE_FLAGS)
+                Self::from_plan_start::<Restore>(format!("Restore backup {object}"), plan_starts::restore(&request).ok()?)
+                    .with_flags(restore_command(object), RESTORE_FLAGS)
                     .with_risk("All current data is replaced by that of the backup. Later writes are lost.")
             }
             "start-cluster" => Self::from_request::<StartCluster>(

@@ -16,7 +16,7 @@ pub(super) fn endpoints(state: &ApiState, published: &Published) -> Html {
         .values()
         .all(|it| published.client_scheme(it) == "https");
     let scheme = if has_tls { "https" } else { "http" };
-    let stable = match state.started.marathon.app {
+    let stable_endpoint = match state.started.marathon.app {
         Some(_) => ("VIP", vec![endpoint.vip]),
         None => ("Mesos-DNS", endpoint.mesos_dns),
     };
@@ -25,7 +25,7 @@ pub(super) fn endpoints(state: &ApiState, published: &Published) -> Html {
             section aria-labelledby="clients" {
                 h2 #clients { "Client endpoints" }
                 dl.facts {
-                    @for (name, hosts) in [("Members", endpoint.address), stable] {
+                    @for (name, hosts) in [("Members", endpoint.address), stable_endpoint] {
                         @let urls: Vec<_> = hosts.iter().map(|it| format!("{scheme}://{it}")).collect();
                         dt { (name) } dd { (copyable(&urls.join(","))) }
                     }

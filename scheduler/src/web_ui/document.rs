@@ -85,8 +85,8 @@ impl PageLayout<'_> {
             p #lost role="alert" hidden {}
             main #content data-live[self.observed_at_ms.is_some()] { (content) }
             footer {
-                @if let Some(seen) = self.observed_at_ms {
-                    p #seen { "As of " (timestamp(seen, u64::MAX)) " UTC." }
+                @if let Some(observed_at_ms) = self.observed_at_ms {
+                    p #seen { "As of " (timestamp(observed_at_ms, u64::MAX)) " UTC." }
                 }
                 p { "All times are UTC. Scheduler " (env!("CARGO_PKG_VERSION")) "." }
             }
@@ -165,17 +165,17 @@ impl Location {
 }
 
 /// Renders an error page for a request whose path is directly in the web UI's base directory.
-pub(crate) fn refused(message: &str, answer: Response) -> Response {
-    error_page_at(&Location::default(), message, answer)
+pub(crate) fn refused(message: &str, response: Response) -> Response {
+    error_page_at(&Location::default(), message, response)
 }
 
-/// Replaces the body of `answer` with an error page, or with the sign-in form if its status is 401.
+/// Replaces the body of `response` with an error page, or with the sign-in form if its status is 401.
 pub(crate) fn error_page_at(
     location: &Location,
     message: &str,
-    mut answer: Response,
+    mut response: Response,
 ) -> Response {
-    let status = answer.status();
+    let status = response.status();
     let content = html! {
         main #content.narrow {
             @if status == StatusCode::UNAUTHORIZED {
@@ -197,10 +197,10 @@ pub(crate) fn error_page_at(
         text,
     );
     let (parts, body) = page.into_parts();
-    answer.headers_mut().extend(parts.headers);
-    answer.headers_mut().remove(header::CONTENT_LENGTH);
-    *answer.body_mut() = body;
-    answer
+    response.headers_mut().extend(parts.headers);
+    response.headers_mut().remove(header::CONTENT_LENGTH);
+    *response.body_mut() = body;
+    response
 }
 
 pub(super) async fn file(
@@ -236,7 +236,7 @@ fn build_response(
 ) -> Response {
     let is_cached = request_headers.get(header::IF_NONE_MATCH);
     let is_cached = is_cached.is_some_and(|known| known.as_bytes() == etag.as_bytes());
-    let fixed = [
+    let static_headers = [
         (header::CONTENT_TYPE, content_type),
         (header::CACHE_CONTROL, cache_control),
         (header::CONTENT_SECURITY_POLICY, CSP),
@@ -244,7 +244,7 @@ fn build_response(
         // Send the referrer only with requests to the web UI's own origin.
         (header::REFERRER_POLICY, "same-origin"),
     ];
-    let headers = (fixed, [(header::ETAG, etag.to_owned())]);
+    let headers = (static_headers, [(header::ETAG, etag.to_owned())]);
     match is_cached {
         true => (StatusCode::NOT_MODIFIED, headers).into_response(),
         false => (headers, text).into_response(),

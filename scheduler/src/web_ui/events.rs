@@ -36,9 +36,9 @@ impl EventFilter {
     }
 
     fn matches(&self, event: &Event) -> bool {
-        let successor = |name: &str| name.trim_end_matches("-leaving").to_owned();
-        let wanted = self.pod.as_deref().map(successor);
-        wanted.is_none() || event.pod.as_deref().map(successor) == wanted
+        let pod_name = |name: &str| name.trim_end_matches("-leaving").to_owned();
+        let filtered_pod = self.pod.as_deref().map(pod_name);
+        filtered_pod.is_none() || event.pod.as_deref().map(pod_name) == filtered_pod
     }
 }
 
@@ -111,20 +111,24 @@ pub(super) fn list(
         count += 1 + line.led_to.len();
         fits_on_page
     };
-    let shown: Vec<&Line<'_>> = lines
+    let visible_lines: Vec<&Line<'_>> = lines
         .iter()
         .take(max_lines)
         .take_while(fits_on_page)
         .collect();
-    let has_older_lines = shown.len() < lines.len();
-    let cut_at = if has_older_lines { shown.last() } else { None };
+    let has_older_lines = visible_lines.len() < lines.len();
+    let last_line_before_older = if has_older_lines {
+        visible_lines.last()
+    } else {
+        None
+    };
     html! {
-        @if shown.is_empty() {
+        @if visible_lines.is_empty() {
             p.faint { "No event is known." }
         } @else {
-            ol.events { @for line in &shown { (render_line(line, now_ms)) } }
+            ol.events { @for line in &visible_lines { (render_line(line, now_ms)) } }
         }
-        @if let Some(last) = cut_at {
+        @if let Some(last) = last_line_before_older {
             form.action action="events" {
                 input type="hidden" name="before" value=(last.event.sequence);
                 @if let Some(pod) = &filter.pod { input type="hidden" name="pod" value=(pod); }
@@ -178,7 +182,7 @@ fn render_line(Line { event, led_to }: &Line<'_>, now_ms: u64) -> Html {
     }
 }
 
-fn render_event(event: &Event, now_ms: u64, more: &Html) -> Html {
+fn render_event(event: &Event, now_ms: u64, suffix: &Html) -> Html {
     let by = match event.follows {
         Some(_) => None,
         None => event.asked_by.as_ref(),
@@ -188,7 +192,7 @@ fn render_event(event: &Event, now_ms: u64, more: &Html) -> Html {
         span {
             (event.text)
             @if let Some(by) = by { span.by { " by " (by) } }
-            (more)
+            (suffix)
             @if let Some(why) = &event.why { span.faint.below { (with_code(why)) } }
         }
     }

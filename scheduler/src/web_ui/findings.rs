@@ -6,12 +6,12 @@ use maud::{Html, html};
 use super::quantities::{copyable, with_code};
 
 pub(super) fn render(report: &DoctorReport) -> Html {
-    let (serious, all) = (report.serious(), report.findings.len());
+    let (serious, total) = (report.serious(), report.findings.len());
     html! {
         details #doctor {
             summary.mark.busy[serious > 0].idle[serious == 0] {
                 span.opens {} "Production check: "
-                @if all == 0 { "passed" } @else { (serious) " serious, " (all - serious) @if all - serious == 1 { " warning" } @else { " warnings" } }
+                @if total == 0 { "passed" } @else { (serious) " serious, " (total - serious) @if total - serious == 1 { " warning" } @else { " warnings" } }
             }
             ul.findings.panel {
                 @if report.findings.is_empty() { li { "No findings." } }

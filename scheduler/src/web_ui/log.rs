@@ -30,7 +30,7 @@ fn render_line(line: &str) -> Html {
     };
     // Shorten the timestamp to the time of day only if it is in UTC, since an agent may use another
     // time zone.
-    let clock = match at.get(11..19) {
+    let time_text = match at.get(11..19) {
         Some(time_of_day) if at.ends_with('Z') => time_of_day,
         _ => at,
     };
@@ -38,7 +38,7 @@ fn render_line(line: &str) -> Html {
     let details = fields.iter();
     let details = details.filter(|(name, _)| !OMITTED_FIELDS.contains(&name.as_str()));
     html! {
-        time title=(at) { (clock) }
+        time title=(at) { (time_text) }
         span {
             @if let Some(level) = level { span.mark.busy { (level) } " " }
             (message)

@@ -57,16 +57,16 @@ pub(super) fn render(
 /// that is unknown.
 fn zone_of(published: &Published, agent: &Agent) -> String {
     let pods = published.state.slots().values();
-    let kept = published
+    let retained = published
         .state
         .left_volumes()
         .iter()
         .map(|old| old.placement());
-    let mut places = pods.filter_map(|pod| pod.placement()).chain(kept);
-    let is_there = |place: &&Placement| place.agent_id.0 == agent.agent_id;
-    let domain = places
-        .find(is_there)
-        .and_then(|place| place.domain.as_ref());
+    let mut placements = pods.filter_map(|pod| pod.placement()).chain(retained);
+    let is_on_agent = |placement: &&Placement| placement.agent_id.0 == agent.agent_id;
+    let domain = placements
+        .find(is_on_agent)
+        .and_then(|placement| placement.domain.as_ref());
     domain.map_or_else(String::new, |domain| domain.zone.clone())
 }
 
@@ -81,7 +81,7 @@ fn render_agent(
         AgentState::Unreachable => Some("not reached"),
         AgentState::Gone => Some("gone"),
     };
-    let is_there = |pod: &&PodStatus| agent.pods.contains(&pod.name);
+    let is_on_agent = |pod: &&PodStatus| agent.pods.contains(&pod.name);
     html! {
         li {
             div.agent {
@@ -92,7 +92,7 @@ fn render_agent(
             @if let Some(from) = agent.maintenance_from_ms {
                 p { "Maintenance from " (timestamp(from, status.at_ms)) }
             }
-            @for pod in status.pods.iter().filter(is_there) {
+            @for pod in status.pods.iter().filter(is_on_agent) {
                 (card(published, status, pod))
             }
             @for volume in &agent.volumes {
@@ -140,8 +140,8 @@ fn health_of(pod: &PodStatus) -> (&'static str, &'static str) {
 
 /// Renders the pod's health as a coloured label, whose text is clear without the colour.
 pub(super) fn health(pod: &PodStatus) -> Html {
-    let (tone, words) = health_of(pod);
-    html! { span class={ "mark " (tone) } { (words) } }
+    let (css_class, label) = health_of(pod);
+    html! { span class={ "mark " (css_class) } { (label) } }
 }
 
 /// Describes how far the member's Raft index is behind the highest one in the cluster. Returns
@@ -163,7 +163,7 @@ pub(super) fn certificate_days(published: &Published, pod: &PodStatus) -> Option
 }
 
 fn card(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Html {
-    let (tone, _) = health_of(pod);
+    let (css_class, _) = health_of(pod);
     let why = pod.waiting.as_ref().and_then(|waiting| {
         unlisted_reason(
             &published.status.conditions,
@@ -173,7 +173,7 @@ fn card(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Html 
         )
     });
     html! {
-        article class={ "member " (tone) } {
+        article class={ "member " (css_class) } {
             h4 { a href={ "pod?name=" (pod.name) } { (pod.name) } }
             p { (role(pod)) " " (health(pod)) }
             @if let Some(why) = why { p.why { (why) } }

@@ -29,13 +29,17 @@ pub(super) fn is_headline(condition: &Condition) -> bool {
 
 /// Renders the remedies of a condition that the scheduler would accept, with their buttons. The
 /// cause is not repeated, since it is in the headline or in the list of conditions.
-pub(super) fn render(condition: &Condition, advice: &mut Remedies, scope: Scope) -> Html {
+pub(super) fn render(
+    condition: &Condition,
+    rendered_remedies: &mut Remedies,
+    scope: Scope,
+) -> Html {
     let remedies = accepted(&condition.remedies);
     let actions = remedies.iter().flat_map(|remedy| &remedy.actions);
     html! {
         div #next-step.next {
             div {
-                p.advice { strong { "Next step: " } (advice.render(remedies).unwrap_or_default()) }
+                p.advice { strong { "Next step: " } (rendered_remedies.render(remedies).unwrap_or_default()) }
                 (candidates(&condition.candidates))
             }
             @for control in actions.filter_map(|action| remedy_button(action, scope)) { (control) }
@@ -64,7 +68,7 @@ fn candidates(rows: &[Candidate]) -> Html {
 /// shows the same as the command. Commands that discard a member's data get no button, because only
 /// the operator knows whether their precondition holds.
 fn remedy_button(action: &Action, scope: Scope) -> Option<Html> {
-    let (name, on) = match action {
+    let (name, object) = match action {
         Action::ShowLogs {
             pod,
             executor: false,
@@ -90,8 +94,8 @@ fn remedy_button(action: &Action, scope: Scope) -> Option<Html> {
         }
         _ => return None,
     };
-    let title = buttons::Action::parse(name, &on)?.title;
-    Some(button(scope, name, &on, &title))
+    let title = buttons::Action::parse(name, &object)?.title;
+    Some(button(scope, name, &object, &title))
 }
 
 #[cfg(test)]

@@ -67,7 +67,7 @@ impl Operations {
 }
 
 fn row(operation: &Operation, now_ms: u64) -> Html {
-    let tone = match operation.state {
+    let css_class = match operation.state {
         OperationState::Running => "busy",
         OperationState::Succeeded => "good",
         OperationState::Failed => "serious",
@@ -79,7 +79,7 @@ fn row(operation: &Operation, now_ms: u64) -> Html {
         .and_then(|progress| progress.waiting.as_ref());
     html! {
         li id={ "operation-" (operation.id) } {
-            span class={ "mark " (tone) } { (operation.state.as_str()) } " " (operation.request)
+            span class={ "mark " (css_class) } { (operation.state.as_str()) } " " (operation.request)
             @if let Some(detail) = operation.cause.as_ref().or(waiting) { ": " (with_code(detail)) }
             span.faint {
                 " (by " (operation.author) ", "

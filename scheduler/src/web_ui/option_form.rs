@@ -64,7 +64,7 @@ pub(super) fn field_text(row: &OptionRow, options: &Options) -> String {
 /// Renders the whole form. The fields have no client-side validation, because browsers would report
 /// only one error at a time.
 pub(super) fn render(
-    shown: &TargetId,
+    target_id: &TargetId,
     current: &Options,
     submitted: &SubmittedForm<'_>,
     may_change: bool,
@@ -72,7 +72,7 @@ pub(super) fn render(
     html! {
         (error_summary(&submitted.errors))
         form method="post" action="options" {
-            input type="hidden" name=(SHOWN_TARGET) value=(shown.0);
+            input type="hidden" name=(SHOWN_TARGET) value=(target_id.0);
             fieldset disabled[!may_change] {
                 legend.skip { "Options" }
                 @for name in SECTIONS { (section(name, current, submitted)) }
@@ -92,11 +92,11 @@ fn error_summary(errors: &[ChangeReason]) -> Html {
             div.mistakes role="alert" {
                 strong { "Nothing was changed. Correct this first:" }
                 ul {
-                    @for mistake in errors {
+                    @for error in errors {
                         li {
-                            @match mistake.option.as_deref().filter(has_field) {
+                            @match error.option.as_deref().filter(has_field) {
                                 Some(option) => a href={ "#" (option) } { (option) },
-                                None => (with_code(&mistake.reason)),
+                                None => (with_code(&error.reason)),
                             }
                         }
                     }
@@ -129,20 +129,22 @@ fn section(name: &str, current: &Options, submitted: &SubmittedForm<'_>) -> Html
 }
 
 fn option(row: &OptionRow, current: &Options, submitted: &SubmittedForm<'_>) -> Html {
-    let meaning = row.doc.split_whitespace().collect::<Vec<_>>().join(" ");
-    let meaning = meaning.split_once(". ").map_or(&*meaning, |it| it.0);
+    let description = row.doc.split_whitespace().collect::<Vec<_>>().join(" ");
+    let description = description
+        .split_once(". ")
+        .map_or(&*description, |it| it.0);
     let value = submitted
         .text(row)
         .unwrap_or_else(|| field_text(row, current));
-    let wrong = submitted.errors_of(row);
+    let errors = submitted.errors_of(row);
     html! {
         div.option {
             label for=(row.name) { (row.name) }
-            div.field { (field(row, &value, !wrong.is_empty())) }
-            @if !wrong.is_empty() {
-                p.mistake id={ (row.name) "-mistake" } { (with_code(&wrong.join(". "))) }
+            div.field { (field(row, &value, !errors.is_empty())) }
+            @if !errors.is_empty() {
+                p.mistake id={ (row.name) "-mistake" } { (with_code(&errors.join(". "))) }
             }
-            p.faint { (with_code(meaning.trim_end_matches('.'))) }
+            p.faint { (with_code(description.trim_end_matches('.'))) }
             @if let Some(why) = read_only_reason(row) {
                 p.faint.fixed { span.mark.idle { "not here" } " " (why) }
             }
@@ -150,25 +152,25 @@ fn option(row: &OptionRow, current: &Options, submitted: &SubmittedForm<'_>) -> 
     }
 }
 
-fn field(row: &OptionRow, value: &str, is_wrong: bool) -> Html {
+fn field(row: &OptionRow, value: &str, is_invalid: bool) -> Html {
     let (name, is_read_only) = (row.name, read_only_reason(row).is_some());
-    let invalid = is_wrong.then_some("true");
-    let mistake = is_wrong.then(|| format!("{name}-mistake"));
+    let invalid = is_invalid.then_some("true");
+    let error_id = is_invalid.then(|| format!("{name}-mistake"));
     let choice = |words: Vec<String>| {
         html! {
             select id=(name) name=(name) disabled[is_read_only]
-                aria-invalid=[invalid] aria-describedby=[&mistake] {
+                aria-invalid=[invalid] aria-describedby=[&error_id] {
                 @for word in &words {
                     option value=(word) selected[*word == value] { (word) }
                 }
             }
         }
     };
-    let input = |keys: Option<&str>, unit: &str| {
+    let input = |input_mode: Option<&str>, unit: &str| {
         html! {
-            input id=(name) name=(name) value=(value) inputmode=[keys] disabled[is_read_only]
+            input id=(name) name=(name) value=(value) inputmode=[input_mode] disabled[is_read_only]
                 autocapitalize="off" spellcheck="false"
-                aria-invalid=[invalid] aria-describedby=[&mistake];
+                aria-invalid=[invalid] aria-describedby=[&error_id];
             (unit)
         }
     };

@@ -57,13 +57,16 @@ fn shown_target(state: &ApiState, fields: &[(String, String)]) -> TargetId {
     }
 }
 
-/// Returns the fields that differ from the `shown` options, in the JSON format of an options file.
-pub(crate) fn changed(shown: &Options, fields: &[(String, String)]) -> serde_json::Value {
+/// Returns the fields that differ from `shown_options`, in the JSON format of an options file.
+pub(crate) fn changed(
+    shown_options: &Options,
+    fields: &[(String, String)],
+) -> serde_json::Value {
     let mut changes = json!({});
     for row in changeable() {
-        let sent = fields.iter().find(|(name, _)| name == row.name);
-        if let Some((_, text)) = sent
-            && *text != field_text(row, shown)
+        let submitted = fields.iter().find(|(name, _)| name == row.name);
+        if let Some((_, text)) = submitted
+            && *text != field_text(row, shown_options)
             && let Some((section, key)) = row.name.split_once('.')
         {
             changes[section][key] = parse_field(row.kind, text);
@@ -89,15 +92,15 @@ async fn form(
     request_headers: &HeaderMap,
     submitted: &SubmittedForm<'_>,
 ) -> Response {
-    let shown = shown_target(state, submitted.fields);
-    let current = match stored_options(state, &shown).await {
+    let target_id = shown_target(state, submitted.fields);
+    let current = match stored_options(state, &target_id).await {
         Ok(current) => current.in_process_of(&state.started.options),
         Err(refused) => return Location::default().explain(refused).await,
     };
     let is_managed_by_dcos = state.started.marathon.app.is_some();
     let may_change = scope >= Scope::Write && !is_managed_by_dcos;
-    let before = previous_options(state, &state.published()).await;
-    let can_go_back = may_change && before.is_ok();
+    let previous = previous_options(state, &state.published()).await;
+    let can_roll_back = may_change && previous.is_ok();
     let content = html! {
         h1 { "Options" }
         @if let Some(app) = &state.started.marathon.app {
@@ -110,13 +113,13 @@ async fn form(
         } @else if !may_change {
             p.panel { "You can only read here. Sign in with a " code { "write:" } " token to change options." }
         }
-        @if can_go_back {
+        @if can_roll_back {
             form.action method="post" action="options" {
                 input type="hidden" name=(PREVIOUS) value=(SHOW);
                 button.plain { "Back to the previous options" }
             }
         }
-        (option_form::render(&shown, &current, submitted, may_change))
+        (option_form::render(&target_id, &current, submitted, may_change))
     };
     respond_with_layout(state, scope, request_headers, &content)
 }
@@ -142,13 +145,13 @@ fn respond_with_layout(
 pub(super) async fn change(
     _: Authorized<SubmitOptions>,
     State(state): State<ApiState>,
-    Extension(by): Extension<Actor>,
+    Extension(actor): Extension<Actor>,
     Extension(scope): Extension<Scope>,
     request_headers: HeaderMap,
     Form(fields): Form<Vec<(String, String)>>,
 ) -> Response {
-    let field = |wanted: &str| {
-        let found = fields.iter().find(|(name, _)| name == wanted);
+    let field = |field_name: &str| {
+        let found = fields.iter().find(|(name, _)| name == field_name);
         found.map(|(_, text)| text.as_str())
     };
     if field(EDIT).is_some() {
@@ -162,25 +165,25 @@ pub(super) async fn change(
     if let Some(target) = field(TARGET).and_then(|it| HeaderValue::from_str(it).ok()) {
         headers.insert(header::IF_MATCH, target);
     }
-    let shown = stored_options(&state, &shown_target(&state, &fields)).await;
-    let changes = match (field(CHANGES), shown) {
+    let shown_options = stored_options(&state, &shown_target(&state, &fields)).await;
+    let changes = match (field(CHANGES), shown_options) {
         (Some(changes), _) => changes.to_owned(),
-        (None, Ok(shown)) => changed(&shown, &fields).to_string(),
+        (None, Ok(shown_options)) => changed(&shown_options, &fields).to_string(),
         (None, Err(refused)) => return Location::default().explain(refused).await,
     };
-    let (wanted, dry_run, repeat_field) = match field(PREVIOUS) {
+    let (requested, dry_run, repeat_field) = match field(PREVIOUS) {
         Some(step) => (Requested::Cancel, step == SHOW, (PREVIOUS, "change")),
         None => {
-            let wanted = Requested::Merge(changes.as_bytes());
-            (wanted, field(CHANGES).is_none(), (CHANGES, &*changes))
+            let requested = Requested::Merge(changes.as_bytes());
+            (requested, field(CHANGES).is_none(), (CHANGES, &*changes))
         }
     };
-    let sent = UpdateRequest {
-        options: wanted,
+    let request = UpdateRequest {
+        options: requested,
         dry_run,
         headers: &headers,
     };
-    match Box::pin(update(&state, &by, &sent)).await {
+    match Box::pin(update(&state, &actor, &request)).await {
         Ok(change) if dry_run => respond_with_layout(
             &state,
             scope,
@@ -191,7 +194,7 @@ pub(super) async fn change(
         Err(refused) if dry_run && field(PREVIOUS).is_none() => {
             let submitted = SubmittedForm {
                 fields: &fields,
-                errors: collect_all_errors(&state, &by, &changes, refused).await,
+                errors: collect_all_errors(&state, &actor, &changes, refused).await,
             };
             let form = form(&state, scope, &request_headers, &submitted).await;
             (StatusCode::BAD_REQUEST, form).into_response()
@@ -205,32 +208,35 @@ pub(super) async fn change(
 /// error is found.
 async fn collect_all_errors(
     state: &ApiState,
-    by: &Actor,
+    actor: &Actor,
     changes: &str,
     mut refused: Refused,
 ) -> Vec<ChangeReason> {
-    let mut rest: serde_json::Value = serde_json::from_str(changes).unwrap_or_default();
+    let mut remaining_changes: serde_json::Value =
+        serde_json::from_str(changes).unwrap_or_default();
     let mut errors: Vec<ChangeReason> = Vec::new();
     loop {
         let mut has_removed_option = false;
-        let mut found = reasons(refused).await;
-        found.retain(|new| errors.iter().all(|known| known.option != new.option));
-        for option in found.iter().filter_map(|it| it.option.as_deref()) {
+        let mut new_errors = reasons(refused).await;
+        new_errors.retain(|new| errors.iter().all(|known| known.option != new.option));
+        for option in new_errors.iter().filter_map(|it| it.option.as_deref()) {
             let (section, key) = option.split_once('.').unwrap_or_default();
-            let section = rest.get_mut(section).and_then(|it| it.as_object_mut());
+            let section = remaining_changes
+                .get_mut(section)
+                .and_then(|it| it.as_object_mut());
             has_removed_option |= section.and_then(|it| it.remove(key)).is_some();
         }
-        errors.extend(found);
+        errors.extend(new_errors);
         if !has_removed_option {
             return errors;
         }
-        let rest = rest.to_string();
-        let sent = UpdateRequest {
-            options: Requested::Merge(rest.as_bytes()),
+        let remaining_changes = remaining_changes.to_string();
+        let request = UpdateRequest {
+            options: Requested::Merge(remaining_changes.as_bytes()),
             dry_run: true,
             headers: &HeaderMap::new(),
         };
-        match Box::pin(update(state, by, &sent)).await {
+        match Box::pin(update(state, actor, &request)).await {
             Ok(_) => return errors,
             Err(again) => refused = again,
         }
@@ -260,7 +266,7 @@ async fn reasons(refused: Refused) -> Vec<ChangeReason> {
 fn preview(
     preview: &ChangePreview,
     repeat_field: (&str, &str),
-    typed: &[(String, String)],
+    submitted_fields: &[(String, String)],
 ) -> Html {
     let change = &preview.change;
     html! {
@@ -289,7 +295,7 @@ fn preview(
             }
             form #typed method="post" action="options" {
                 input type="hidden" name=(EDIT) value="";
-                @for (name, text) in typed { input type="hidden" name=(name) value=(text); }
+                @for (name, text) in submitted_fields { input type="hidden" name=(name) value=(text); }
             }
         }
     }

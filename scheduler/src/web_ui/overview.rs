@@ -46,8 +46,8 @@ pub(super) async fn show(
     let outage = conditions
         .iter()
         .find(|condition| next_step::is_headline(condition));
-    let in_headline = outage.cloned().or(first_line.condition);
-    if let Some(condition) = &in_headline {
+    let headline_condition = outage.cloned().or(first_line.condition);
+    if let Some(condition) = &headline_condition {
         summary.health = condition.statement();
     } else if !first_line.reason.is_empty() {
         summary.health = capitalized(first_line.reason);
@@ -60,14 +60,14 @@ pub(super) async fn show(
     let mut remedies = Remedies::default();
     let events = events::newest(&state.events);
     let operations = Operations::of(&state, &published, scope);
-    let (span, plots) =
+    let (plots_heading, plots) =
         plots::render(&state.history.up_to(&published), &events, status.at_ms);
     let content = html! {
         (health_header(&summary, &status, &state.backups, &report, &mut remedies, scope))
         (stale_warning(&published))
         section aria-labelledby="now" {
             h2 #now { "Now" }
-            (current_activity(&summary, in_headline.as_ref(), &status, &events, &operations, &mut remedies))
+            (current_activity(&summary, headline_condition.as_ref(), &status, &events, &operations, &mut remedies))
         }
         section aria-labelledby="members" {
             h2 #members { "Members" }
@@ -86,7 +86,7 @@ pub(super) async fn show(
             (plans::render(&published, scope))
         }
         section aria-labelledby="history" {
-            h2 #history { (span) }
+            h2 #history { (plots_heading) }
             (plots)
         }
         section aria-labelledby="events" {
@@ -119,7 +119,7 @@ fn health_header(
             .notices()
             .iter()
             .all(|notice| notice.severity < Severity::Serious);
-    let (tone, word) = match Verdict::of(conditions) {
+    let (css_class, verdict_label) = match Verdict::of(conditions) {
         Verdict::Down if status.describe_stop().is_some() => ("idle", "Stopped"),
         Verdict::Healthy if is_safe => ("good", "Healthy"),
         Verdict::Healthy => ("busy", "At risk"),
@@ -148,8 +148,8 @@ fn health_header(
         }
     };
     html! {
-        header class={ "safety " (tone) } {
-            p.mark { (word) }
+        header class={ "safety " (css_class) } {
+            p.mark { (verdict_label) }
             h1 role="status" { (summary.health) "; " (backup) }
             @if let Some(point) = status.recovery_point_ms {
                 p { "Continuous backup: RPO " (since(point, status.at_ms)) " (the writes that are lost if all members fail)." }
@@ -163,11 +163,11 @@ fn health_header(
 /// Renders a warning that the page is out of date, if the event loop has published nothing
 /// recently.
 fn stale_warning(published: &Published) -> Html {
-    let silent = published.taken.elapsed();
+    let state_age = published.taken.elapsed();
     html! {
-        @if silent > STALE_AFTER {
+        @if state_age > STALE_AFTER {
             p.trouble role="alert" {
-                "The scheduler last looked at the service " (silent.as_secs()) " s ago. What follows \
+                "The scheduler last looked at the service " (state_age.as_secs()) " s ago. What follows \
                  is from then. See the scheduler's log."
             }
         }
@@ -178,7 +178,7 @@ fn stale_warning(published: &Published) -> Html {
 /// warnings.
 fn current_activity(
     summary: &Summary,
-    in_headline: Option<&Condition>,
+    headline_condition: Option<&Condition>,
     status: &ServiceStatus,
     events: &[Arc<Event>],
     operations: &Operations,
@@ -192,7 +192,7 @@ fn current_activity(
             p { "Nothing is in progress, and nothing waits." }
         }
         ul.waiting {
-            @for condition in &conditions { (list_item(condition, Some(condition) == in_headline, status, events, remedies)) }
+            @for condition in &conditions { (list_item(condition, Some(condition) == headline_condition, status, events, remedies)) }
         }
         (operations.render(status.at_ms))
         @if !warnings.is_empty() {
@@ -257,12 +257,12 @@ fn distinct_conditions(status: &ServiceStatus) -> Vec<Condition> {
 }
 
 fn severity(condition: &Condition) -> Html {
-    let tone = match condition.severity {
+    let css_class = match condition.severity {
         Severity::Info => return html! {},
         Severity::Warning => "busy",
         Severity::Serious => "serious",
     };
-    html! { span class={ "mark " (tone) } { (condition.severity.name()) } " " }
+    html! { span class={ "mark " (css_class) } { (condition.severity.name()) } " " }
 }
 
 fn list_item(

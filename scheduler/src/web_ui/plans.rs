@@ -43,6 +43,7 @@ fn reason(plan: &PlanView) -> Html {
     }
 }
 
+/// Renders a waiting reason, unless the overview's list of conditions already shows it.
 fn reason_unless_listed(
     published: &Published,
     subject: impl Into<Subject>,
@@ -58,7 +59,8 @@ fn reason_unless_listed(
 }
 
 fn render_plan(published: &Published, plan: &PlanView, scope: Scope) -> Html {
-    let (done, all, unit) = crate::api::status::plan_summary(published, plan).progress();
+    let (done, total, unit) =
+        crate::api::status::plan_summary(published, plan).progress();
     let subject = Subject::Plan(plan.name.to_owned());
     let is_failure_listed = plan.name == PlanName::Update.as_str()
         && published
@@ -69,8 +71,8 @@ fn render_plan(published: &Published, plan: &PlanView, scope: Scope) -> Html {
     let label = format!("Plan {}", plan.name);
     html! {
         section.plan aria-label=(label) {
-            h3 { (plan.name) " " span.faint { (done) " of " (all) " " (unit) " complete" } }
-            progress max=(all) value=(done) aria-label=(label) {}
+            h3 { (plan.name) " " span.faint { (done) " of " (total) " " (unit) " complete" } }
+            progress max=(total) value=(done) aria-label=(label) {}
             @if let Some(reason) = reason_unless_listed(published, subject.clone(), plan.waiting.as_ref()) { span.faint { (reason) } }
             @if is_failure_listed { p.trouble { "The update has failed." } }
             @else { @for error in &plan.errors { p.trouble { (error) } } }
@@ -119,12 +121,12 @@ fn render_step(published: &Published, step: &StepView) -> Html {
 
 /// Renders a status as a coloured label, whose text is clear without the colour.
 fn mark(status: Status) -> Html {
-    let tone = match status {
+    let css_class = match status {
         Status::Complete => "good",
         Status::Error | Status::Delayed => "bad",
         Status::Pending => "idle",
         _ => "busy",
     };
     let word = status.as_str().to_ascii_lowercase().replace('_', " ");
-    html! { span class={ "mark " (tone) } { (word) } }
+    html! { span class={ "mark " (css_class) } { (word) } }
 }

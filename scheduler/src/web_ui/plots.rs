@@ -51,23 +51,24 @@ pub(super) fn render(
     now_ms: u64,
 ) -> (&'static str, Html) {
     let oldest = samples.first().map_or(now_ms, |sample| sample.at.0);
-    let holds_all = |(long, _): &&(u64, &str)| now_ms.saturating_sub(oldest) <= *long;
-    let &(length_ms, name) = SPANS.iter().find(holds_all).unwrap_or(&SPANS[3]);
+    let covers_all_samples =
+        |(length_ms, _): &&(u64, &str)| now_ms.saturating_sub(oldest) <= *length_ms;
+    let &(length_ms, name) = SPANS.iter().find(covers_all_samples).unwrap_or(&SPANS[3]);
     let span = Span {
         from_ms: now_ms.saturating_sub(length_ms),
         length_ms,
     };
     let marks = marks(span, events);
     let healthy = |sample: &Sample| Some(u64::from(sample.healthy));
-    let write = |sample: &Sample| sample.log_write_us.map(u64::from);
+    let fsync_us = |sample: &Sample| sample.log_write_us.map(u64::from);
     let milliseconds = |value: u64| format!("{}.{} ms", value / 1000, value / 100 % 10);
-    let drawn = html! {
+    let plots = html! {
         @if samples.len() < 3 {
             p.faint { "The scheduler takes a sample each half minute. The first ones come soon." }
         } @else {
             (plot("Healthy voters", samples, span, &marks, healthy, |it| it.to_string()))
             (plot("Requests", samples, span, &marks, |it| it.requests_per_s.map(u64::from), |it| format!("{it}/s")))
-            (plot("WAL fsync, slowest member", samples, span, &marks, write, milliseconds))
+            (plot("WAL fsync, slowest member", samples, span, &marks, fsync_us, milliseconds))
             (plot("Largest database", samples, span, &marks, |it| Some(it.database_bytes), bytes))
             p.faint {
                 svg.key viewBox="0 0 4 12" aria-hidden="true" { (line("asked", 2, 12)) }
@@ -77,7 +78,7 @@ pub(super) fn render(
             }
         }
     };
-    (name, drawn)
+    (name, plots)
 }
 
 fn line(kind: &str, x_position: u64, height: u64) -> Html {
@@ -149,24 +150,24 @@ fn plot(
 /// `longest_gap` apart.
 fn path(values: &[(u64, u64)], highest: u64, longest_gap: u64) -> String {
     let mut path = String::new();
-    let mut last = None;
+    let mut last_x = None;
     let extremes = values
         .chunk_by(|left, right| left.0 / BUCKET_WIDTH == right.0 / BUCKET_WIDTH)
-        .flat_map(|near| {
+        .flat_map(|bucket| {
             let (lowest, highest) = (
-                near.iter().map(|point| point.1).min(),
-                near.iter().map(|point| point.1).max(),
+                bucket.iter().map(|point| point.1).min(),
+                bucket.iter().map(|point| point.1).max(),
             );
-            let mut kept: Vec<_> = near
+            let mut bucket_extremes: Vec<_> = bucket
                 .iter()
                 .filter(|point| [lowest, highest].contains(&Some(point.1)))
                 .collect();
-            kept.dedup_by_key(|point| point.1);
-            kept
+            bucket_extremes.dedup_by_key(|point| point.1);
+            bucket_extremes
         });
     for (x_position, value) in extremes {
         // The subtraction saturates, because the clock may have been set back between two samples.
-        let gap = last.map(|last| x_position.saturating_sub(last));
+        let gap = last_x.map(|last_x| x_position.saturating_sub(last_x));
         let height = HEIGHT - 2 - value * (HEIGHT - 4) / highest.max(1);
         let command = if gap.is_some_and(|gap| gap <= longest_gap) {
             'L'
@@ -174,7 +175,7 @@ fn path(values: &[(u64, u64)], highest: u64, longest_gap: u64) -> String {
             'M'
         };
         path.push_str(&format!("{command}{x_position} {height}"));
-        last = Some(*x_position);
+        last_x = Some(*x_position);
     }
     path
 }

@@ -36,7 +36,7 @@ pub(super) async fn show(
     let published = state.published();
     let status = status::whole(&state);
     let events = events::newest(&state.events);
-    let of_pod = events::EventFilter::of_pod(&name);
+    let event_filter = events::EventFilter::of_pod(&name);
     let layout = PageLayout {
         tab: "./",
         service: &status.service,
@@ -61,7 +61,7 @@ pub(super) async fn show(
         (actions(&published, pod, scope))
         section aria-labelledby="events" {
             h2 #events { "Events" }
-            (events::list(&events, &of_pod, NEWEST_EVENTS, status.at_ms))
+            (events::list(&events, &event_filter, NEWEST_EVENTS, status.at_ms))
         }
         section aria-labelledby="facts" {
             h2 #facts { "Facts" }
@@ -78,22 +78,21 @@ pub(super) async fn show(
 /// Renders the action buttons of a pod. The slot of a leaving member has none.
 fn actions(published: &Published, pod: &PodStatus, scope: Scope) -> Html {
     let mut pods = published.state.slots().iter();
-    let recorded = pods.find(|(index, _)| index.to_string() == pod.name);
-    let Some((index, recorded)) = recorded.filter(|(index, _)| !index.is_leaving())
-    else {
+    let slot = pods.find(|(index, _)| index.to_string() == pod.name);
+    let Some((index, slot)) = slot.filter(|(index, _)| !index.is_leaving()) else {
         return html! {};
     };
-    let is_replaced =
-        recorded.is_to_be_replaced() || published.state.slots().has(index.leaving());
+    let is_being_replaced =
+        slot.is_to_be_replaced() || published.state.slots().has(index.leaving());
     let action_button = |action, label| button(scope, action, &pod.name, label);
     html! {
         div.actions {
             (action_button("restart", "Restart"))
-            @match is_replaced {
+            @match is_being_replaced {
                 true => (action_button("keep", "Keep the old member")),
                 false => { (action_button("replace", "Replace")) (action_button("reset", "Reset")) }
             }
-            @match recorded.paused().is_some() {
+            @match slot.paused().is_some() {
                 true => (action_button("resume", "Resume")),
                 false => (action_button("pause", "Pause")),
             }

@@ -8,9 +8,10 @@ use maud::{Html, html};
 use super::quantities::{with_code, with_commands};
 use crate::api::doctor::CLI;
 
-/// The remedies that have already been rendered on a page.
+/// Renders the remedies of one page, and remembers them so that none is shown twice.
 #[derive(Default)]
 pub(super) struct Remedies {
+    /// The commands of each remedy rendered so far, or its text if it has no command or is refused.
     shown: BTreeSet<String>,
 }
 

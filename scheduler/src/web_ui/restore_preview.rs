@@ -19,7 +19,7 @@ use crate::state::commands::Actor;
 /// operator's choices about users and leases.
 pub(super) async fn preview(
     state: &ApiState,
-    by: Actor,
+    actor: Actor,
     request: &str,
     scope: Scope,
 ) -> Preview {
@@ -38,7 +38,7 @@ pub(super) async fn preview(
             backup.id
         )));
     }
-    let result = match backups::check_restore(state, by, check, Body::empty()).await {
+    let result = match backups::check_restore(state, actor, check, Body::empty()).await {
         Ok(checked) => Ok(checked.remarks.into_iter().chain(checked.running).collect()),
         Err(refused) => Err(Refused::in_text(refused).await.1),
     };

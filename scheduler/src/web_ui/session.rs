@@ -33,13 +33,13 @@ fn cookie_name(headers: &HeaderMap) -> String {
 
 /// Returns the API token from the sign-in cookie, if the request has one.
 pub(crate) fn token(headers: &HeaderMap) -> Option<String> {
-    let wanted = cookie_name(headers);
+    let expected_name = cookie_name(headers);
     let cookies = headers.get_all(header::COOKIE).iter();
     let cookies = cookies.filter_map(|it| it.to_str().ok());
     let mut pairs = cookies
         .flat_map(|it| it.split(';'))
         .filter_map(|it| it.trim().split_once('='));
-    let (_, value) = pairs.find(|(name, _)| *name == wanted)?;
+    let (_, value) = pairs.find(|(name, _)| *name == expected_name)?;
     String::from_utf8(BASE64_URL_SAFE_NO_PAD.decode(value).ok()?).ok()
 }
 

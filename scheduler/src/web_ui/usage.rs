@@ -33,7 +33,7 @@ pub(super) async fn show(
             @if !prefix.is_empty() { a href="usage" { "All keys" } }
         }
         @match &measured {
-            Err(doing) => p.panel role="status" { "The scheduler is measuring: " (doing) },
+            Err(progress) => p.panel role="status" { "The scheduler is measuring: " (progress) },
             Ok(measured) => {
                 @match &measured.usage {
                     Ok(usage) => (prefixes(usage)),
@@ -53,12 +53,12 @@ pub(super) async fn show(
         scope,
         observed_at_ms: None,
     };
-    let mut answer = layout.respond(&request_headers, &content);
+    let mut response = layout.respond(&request_headers, &content);
     if measured.is_err() {
         let seconds = HeaderValue::from_static("2");
-        answer.headers_mut().insert(header::REFRESH, seconds);
+        response.headers_mut().insert(header::REFRESH, seconds);
     }
-    answer
+    response
 }
 
 fn prefixes(usage: &Usage) -> Html {
@@ -72,12 +72,12 @@ fn prefixes(usage: &Usage) -> Html {
         }
         @if !usage.prefixes.is_empty() {
             ol.panel.steps {
-                @for it in &usage.prefixes {
-                    @let name = html! { code { (it.prefix) } };
-                    @if it.is_group() && it.prefix != usage.total.prefix {
-                        (row(&html! { a href=(link(&it.prefix)) { (name) } }, it))
+                @for entry in &usage.prefixes {
+                    @let name = html! { code { (entry.prefix) } };
+                    @if entry.is_group() && entry.prefix != usage.total.prefix {
+                        (row(&html! { a href=(link(&entry.prefix)) { (name) } }, entry))
                     } @else {
-                        (row(&name, it))
+                        (row(&name, entry))
                     }
                 }
                 @if let Some(others) = &usage.others { (row(&html! { "All others" }, others)) }
@@ -86,11 +86,11 @@ fn prefixes(usage: &Usage) -> Html {
     }
 }
 
-fn row(name: &Html, it: &PrefixUsage) -> Html {
-    let percent = format!("{:.1}", it.share * 100.0);
+fn row(name: &Html, usage: &PrefixUsage) -> Html {
+    let percent = format!("{:.1}", usage.share * 100.0);
     html! {
         li {
-            (name) " " strong { (percent) " %" } " " span.faint { (amounts(it)) }
+            (name) " " strong { (percent) " %" } " " span.faint { (amounts(usage)) }
             svg.bar viewBox="0 0 100 4" preserveAspectRatio="none" aria-hidden="true" {
                 rect.all width="100" height="4" {}
                 rect.part width=(percent) height="4" {}
@@ -99,10 +99,13 @@ fn row(name: &Html, it: &PrefixUsage) -> Html {
     }
 }
 
-fn amounts(it: &PrefixUsage) -> String {
-    let (now, old) = (size(it.bytes), size(it.old_bytes));
-    let keys = if it.keys == 1 { "key" } else { "keys" };
-    format!("{} {keys}, {now} now, {old} of old revisions", it.keys)
+fn amounts(usage: &PrefixUsage) -> String {
+    let (current, old) = (size(usage.bytes), size(usage.old_bytes));
+    let keys = if usage.keys == 1 { "key" } else { "keys" };
+    format!(
+        "{} {keys}, {current} now, {old} of old revisions",
+        usage.keys
+    )
 }
 
 fn link(prefix: &str) -> String {

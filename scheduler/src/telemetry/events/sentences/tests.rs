@@ -35,12 +35,15 @@ fn no_text_has_the_name_of_a_code() {
 
 #[test]
 fn each_waiting_reason_and_fault_has_a_predicate_of_its_own() {
-    let mut known = Vec::new();
+    let mut seen_predicates = Vec::new();
     for code in Code::ALL {
         if matches!(code.category(), Category::Waiting(_) | Category::Health) {
             let predicate = code.declaration().predicate;
-            assert!(!known.contains(&predicate), "{code} reads like another");
-            known.push(predicate);
+            assert!(
+                !seen_predicates.contains(&predicate),
+                "{code} reads like another"
+            );
+            seen_predicates.push(predicate);
         }
     }
 }
