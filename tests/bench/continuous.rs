@@ -37,7 +37,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     let store = service.root().join("store");
     fs::create_dir(&store)?;
     let pid = service.scheduler_pid().context("no scheduler runs")?;
-    let at_rest = resident(pid)?;
+    let idle_memory = resident(pid)?;
     fs::write(format!("/proc/{}/clear_refs", pid.as_raw_nonzero()), "5")?;
     set_backup_option(
         &service,
@@ -45,18 +45,18 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     )
     .await?;
 
-    let (mut with, mut without) = (Vec::new(), Vec::new());
+    let (mut p99_with_backup, mut p99_without_backup) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         set_backup_option(&service, "continuous=false").await?;
-        without.push(steady_p99(&client).await?);
+        p99_without_backup.push(steady_p99(&client).await?);
         set_backup_option(&service, "continuous=true").await?;
         wait_until_recoverable(&service, &client).await?;
-        with.push(steady_p99(&client).await?);
-        eprintln!("p99 with {with:.1?}, without {without:.1?}");
+        p99_with_backup.push(steady_p99(&client).await?);
+        eprintln!("p99 with {p99_with_backup:.1?}, without {p99_without_backup:.1?}");
     }
 
-    let away = store.with_extension("away");
-    fs::rename(&store, &away)?;
+    let moved_store = store.with_extension("away");
+    fs::rename(&store, &moved_store)?;
     // Random bytes, which do not compress.
     let mut value = vec![0; 100_000];
     for _ in 0..1_000 {
@@ -64,9 +64,9 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
         client.clone().put("large", &value[..], None).await?;
     }
     sleep(Duration::from_secs(10)).await;
-    fs::rename(&away, &store)?;
+    fs::rename(&moved_store, &store)?;
     wait_until_recoverable(&service, &client).await?;
-    let memory = resident_at_most(pid)? - at_rest;
+    let memory = resident_at_most(pid)? - idle_memory;
     eprintln!("{memory:.1} MB above rest");
 
     service.command_line()?.succeed("backup create").await?;
@@ -78,9 +78,10 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
         .command_line()?
         .succeed(&format!("backup keys --revision {revision} --limit 0"))
         .await?;
-    let (built_in, build_memory) = (started.elapsed(), resident_at_most(pid)? - at_rest);
+    let (build_time, build_memory) =
+        (started.elapsed(), resident_at_most(pid)? - idle_memory);
     ensure!(built.contains(&format!("Revision: {revision}.")), "{built}");
-    let replayed_in = replay(&service)
+    let replay_time = replay(&service)
         .await?
         .mul_f64(CHANGES as f64 / REPLAYED_CHANGES as f64);
 
@@ -97,7 +98,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     let after = start_and_list(&mut service).await?;
     let [start, list] = [0, 1].map(|it| after[it].saturating_sub(before[it]));
 
-    let added = |what: &str, time: Duration| {
+    let added_time_row = |what: &str, time: Duration| {
         Measurement::times(format!("Time that 60,000 segments add to {what}"), &[time])
             .with_goal("at most 1 s", time <= Duration::from_secs(1))
     };
@@ -105,9 +106,12 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
         Measurement::new(
             "Write latency (p99) at 1,000 writes per second",
             Unit::Milliseconds,
-            milliseconds(&with),
+            milliseconds(&p99_with_backup),
         )
-        .with_baseline("without a continuous backup", milliseconds(&without))
+        .with_baseline(
+            "without a continuous backup",
+            milliseconds(&p99_without_backup),
+        )
         .with_goal_near(1.3),
         Measurement::new(
             "Scheduler's peak memory while recording, above rest",
@@ -117,11 +121,11 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
         .with_goal_near(35.0),
         Measurement::times(
             "A recovery point from one million changes, built and read",
-            &[built_in],
+            &[build_time],
         )
         .with_baseline(
             "replay into one etcd, extrapolated from 50,000 changes",
-            seconds(&[replayed_in]),
+            seconds(&[replay_time]),
         )
         .with_goal_near(42.0 / 1076.0),
         Measurement::new(
@@ -129,8 +133,8 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
             Unit::Megabytes,
             [build_memory],
         ),
-        added("a scheduler's start", start),
-        added("`backup list`", list),
+        added_time_row("a scheduler's start", start),
+        added_time_row("`backup list`", list),
     ])
 }
 

@@ -61,12 +61,12 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
             started.elapsed() < FETCH_TIMEOUT,
             "the fetch does not end: {list}"
         );
-        let asked = Instant::now();
+        let check_started = Instant::now();
         ensure!(
             service.get("/v1/livez").await?.0.is_success(),
             "the health check has failed"
         );
-        slowest_check = slowest_check.max(asked.elapsed());
+        slowest_check = slowest_check.max(check_started.elapsed());
         checks += 1;
         // A healthy status requires a recent probe of the members, so this detects a fetch that
         // delays the probes.

@@ -24,20 +24,20 @@ pub(crate) async fn rows() -> Result<Vec<Row>> {
     let current = FreshClone::new("HEAD").await?;
     // Use `join!` and not `try_join!`: if the script fails in one clone, it must still finish in
     // the other clone before that directory is removed.
-    let side_by_side = async |script| {
-        let (before, now) =
+    let run_in_both = async |script| {
+        let (previous_cpu, current_cpu) =
             tokio::join!(previous.cpu_time_of(script), current.cpu_time_of(script));
-        anyhow::Ok((before?, now?))
+        anyhow::Ok((previous_cpu?, current_cpu?))
     };
-    let build = side_by_side("make build").await?;
+    let build = run_in_both("make build").await?;
     // The clones run `make up` one after the other, because both need the same ports.
     let up = (
         previous.cpu_time_of(UP_AND_DOWN).await?,
         current.cpu_time_of(UP_AND_DOWN).await?,
     );
-    let test = side_by_side("make test").await?;
-    let before = (build.0 + up.0 + test.0).as_secs_f64();
-    let now = (build.1 + up.1 + test.1).as_secs_f64();
+    let test = run_in_both("make test").await?;
+    let previous_cpu = (build.0 + up.0 + test.0).as_secs_f64();
+    let current_cpu = (build.1 + up.1 + test.1).as_secs_f64();
 
     let started = Instant::now();
     let cpu = current.cpu_time_of("make test").await?.as_secs_f64();
@@ -46,12 +46,12 @@ pub(crate) async fn rows() -> Result<Vec<Row>> {
         Row {
             figure: "`make up` and `make test`".to_owned(),
             measured: format!(
-                "{now:.0} s of CPU; previous release {before:.0} s: {:.2} times",
-                now / before
+                "{current_cpu:.0} s of CPU; previous release {previous_cpu:.0} s: {:.2} times",
+                current_cpu / previous_cpu
             ),
             goal: Some(Goal {
                 text: "no more than the previous release",
-                met: now <= before,
+                met: current_cpu <= previous_cpu,
             }),
         },
         Row {

@@ -50,7 +50,7 @@ pub(crate) async fn rows() -> Result<Vec<Row>> {
     service.start_scheduler(None)?;
     at_rest(&mut service).await?;
     let pid = service.scheduler_pid().context("no scheduler runs")?;
-    let at_rest = resident(pid)?;
+    let idle_memory = resident(pid)?;
     let one_prefix = DeleteOptions::new().with_prefix();
     client.delete("/fill/07/", Some(one_prefix)).await?;
     fs::write(format!("/proc/{}/clear_refs", pid.as_raw_nonzero()), "5")?;
@@ -63,16 +63,19 @@ pub(crate) async fn rows() -> Result<Vec<Row>> {
         while answer.chunk().await?.is_some() {}
         Ok(String::new())
     };
-    let plain = run_during_writes(&client, pid, snapshot).await?;
+    let plain_snapshot = run_during_writes(&client, pid, snapshot).await?;
     let usage = run_during_writes(&client, pid, operator.succeed("usage --json")).await?;
     let diff = operator.succeed("backup diff latest --json");
     let diff = run_during_writes(&client, pid, diff).await?;
-    let peak_memory = resident_at_most(pid)? - at_rest;
+    let peak_memory = resident_at_most(pid)? - idle_memory;
 
     let deleted = (KEYS / PREFIXES) as u64;
-    let seen: Usage = serde_json::from_str(&usage.output)?;
+    let usage_report: Usage = serde_json::from_str(&usage.output)?;
     // The `+ 1` is the key that the concurrent writer has added.
-    ensure!(seen.total.keys == KEYS as u64 - deleted + 1, "{seen:?}");
+    ensure!(
+        usage_report.total.keys == KEYS as u64 - deleted + 1,
+        "{usage_report:?}"
+    );
     let first = serde_json::from_str(diff.output.lines().next().unwrap_or_default())?;
     let KeyLine::Differences(counts) = first else {
         anyhow::bail!("the counts do not come first");
@@ -80,24 +83,28 @@ pub(crate) async fn rows() -> Result<Vec<Row>> {
     ensure!((counts.added, counts.deleted) == (1, deleted), "{counts:?}");
 
     let goal = |text, met| Some(Goal { text, met });
-    let megabytes = seen.file_bytes >> 20;
+    let megabytes = usage_report.file_bytes >> 20;
     let mut rows = vec![Row {
         figure: format!("a plain snapshot of one million keys, {megabytes} MB"),
-        measured: format!("{}; {}", plain.format_time(), plain.format_writes()),
+        measured: format!(
+            "{}; {}",
+            plain_snapshot.format_time(),
+            plain_snapshot.format_writes()
+        ),
         goal: None,
     }];
-    for (command, it) in [("usage", &usage), ("backup diff latest", &diff)] {
+    for (command, run) in [("usage", &usage), ("backup diff latest", &diff)] {
         rows.push(Row {
             figure: format!("`{command}` of the same"),
-            measured: it.format_time(),
-            goal: goal("at most 60 s", it.duration <= Duration::from_secs(60)),
+            measured: run.format_time(),
+            goal: goal("at most 60 s", run.duration <= Duration::from_secs(60)),
         });
         rows.push(Row {
             figure: format!("a client during `{command}`"),
-            measured: it.format_writes(),
+            measured: run.format_writes(),
             goal: goal(
                 "p99 as beside a plain snapshot",
-                it.write_latency(99) <= plain.write_latency(99),
+                run.write_latency(99) <= plain_snapshot.write_latency(99),
             ),
         });
     }

@@ -42,24 +42,24 @@ impl Unit {
 
     /// Formats the median of the samples. If there are several samples, adds their range and count.
     fn summary(self, samples: &[f64], shows_mean: bool) -> String {
-        let mut middle =
+        let mut averages =
             format!("{}{}", self.format_number(median(samples)), self.suffix());
         if shows_mean {
-            middle += &format!(
+            averages += &format!(
                 ", mean {}{}",
                 self.format_number(mean(samples)),
                 self.suffix()
             );
         }
         if samples.len() == 1 {
-            return middle;
+            return averages;
         }
-        let least = samples.iter().copied().fold(f64::INFINITY, f64::min);
-        let most = samples.iter().copied().fold(f64::NEG_INFINITY, f64::max);
+        let min = samples.iter().copied().fold(f64::INFINITY, f64::min);
+        let max = samples.iter().copied().fold(f64::NEG_INFINITY, f64::max);
         format!(
-            "{middle} ({} to {}, n = {})",
-            self.format_number(least),
-            self.format_number(most),
+            "{averages} ({} to {}, n = {})",
+            self.format_number(min),
+            self.format_number(max),
             samples.len()
         )
     }
@@ -74,6 +74,7 @@ struct Baseline {
 /// One benchmark result, which becomes a row in `docs/reference/benchmarks.md`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Measurement {
+    /// The name of the result, shown in the first column of the table.
     pub(crate) figure: String,
     unit: Unit,
     samples: Vec<f64>,
@@ -133,7 +134,7 @@ impl Measurement {
     }
 
     /// Sets the goal that the result exceeds its `published` value by no more than the margin of
-    /// [`Goal::with_goal_near`]. The result is the ratio to the baseline if there is a baseline, and the
+    /// [`Goal::near`]. The result is the ratio to the baseline if there is a baseline, and the
     /// median otherwise.
     pub(crate) fn with_goal_near(mut self, published: f64) -> Self {
         self.goal = Some(Goal::near(
@@ -223,14 +224,14 @@ mod tests {
 
     #[test]
     fn a_limit_can_be_missed() {
-        let alone =
+        let without_baseline =
             |samples: &[f64]| Measurement::new("", Unit::Megabytes, samples.to_vec());
         for (measurement, is_met) in [
-            (alone(&[1.0, 3.0, 90.0]), true),
-            (alone(&[3.1]), false),
-            (alone(&[]), false),
-            (alone(&[30.0]).with_baseline("", [10.0]), true),
-            (alone(&[1.0]).with_baseline("", [0.3]), false),
+            (without_baseline(&[1.0, 3.0, 90.0]), true),
+            (without_baseline(&[3.1]), false),
+            (without_baseline(&[]), false),
+            (without_baseline(&[30.0]).with_baseline("", [10.0]), true),
+            (without_baseline(&[1.0]).with_baseline("", [0.3]), false),
         ] {
             let row = measurement.with_goal_near(2.0).row();
             assert_eq!(row.goal.unwrap().met, is_met, "{row}");

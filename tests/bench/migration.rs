@@ -33,15 +33,15 @@ async fn measure(
     follower: &str,
     values: Values,
 ) -> Result<[Measurement; 2]> {
-    let (mut served, mut totals) = (Pairs::default(), Vec::new());
+    let (mut until_serving, mut totals) = (Pairs::default(), Vec::new());
     for _ in 0..pairs::LONG_OPERATION_RUNS {
         let [ours, by_hand, total] = Box::pin(migrate(service, follower)).await?;
-        served.push(ours, by_hand);
+        until_serving.push(ours, by_hand);
         totals.push(total);
     }
     let values = values.name();
     Ok([
-        served
+        until_serving
             .measurement(
                 format!("Migration until the new cluster serves, {values}"),
                 "by hand",
@@ -58,20 +58,20 @@ async fn measure(
 /// time until the manually restored cluster serves, and the time until the `migrate` command exits.
 async fn migrate(service: &mut Service, follower: &str) -> Result<[Duration; 3]> {
     let file = service.root().join("snapshot.db");
-    let mut bare = ByHand::founded(service, LARGE_QUOTA_MB).await?;
+    let mut baseline_cluster = ByHand::founded(service, LARGE_QUOTA_MB).await?;
     let started = Instant::now();
     save_by_hand(follower, &file)?;
-    bare.restore(Source::Snapshot(&file)).await?;
+    baseline_cluster.restore(Source::Snapshot(&file)).await?;
     let by_hand = started.elapsed();
 
-    let before = service.status().await?.cluster.cluster_id;
+    let old_cluster_id = service.status().await?.cluster.cluster_id;
     let operator = service.command_line()?;
-    let command = format!("migrate --yes --from {}", bare.urls()[0]);
+    let command = format!("migrate --yes --from {}", baseline_cluster.urls()[0]);
     let started = Instant::now();
     let serves = async {
         service
             .wait_for("the new cluster serves", |status| {
-                status.cluster.cluster_id != before
+                status.cluster.cluster_id != old_cluster_id
                     && status.pods.iter().all(|pod| pod.healthy)
             })
             .await?;

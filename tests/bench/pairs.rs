@@ -12,6 +12,7 @@ pub(crate) const SHORT_OPERATION_RUNS: usize = 5;
 /// The number of paired runs for an operation that takes minutes and is not shown in the README.
 pub(crate) const LONG_OPERATION_RUNS: usize = 3;
 
+/// The durations of our operation and of the manual procedure that is its baseline, run by run.
 #[derive(Default)]
 pub(crate) struct Pairs {
     ours: Vec<Duration>,

@@ -35,10 +35,10 @@ struct PollCounts {
 pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     let previous =
         previous_release::shipped_binaries_of(previous_release::RELEASE_1_7_0)?;
-    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    let (mut current_polls, mut previous_polls) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
-        ours.push(round(&build.directory).await?);
-        theirs.push(round(&previous).await?);
+        current_polls.push(round(&build.directory).await?);
+        previous_polls.push(round(&previous).await?);
     }
     let rate =
         |polls: &PollCounts| f64::from(polls.answers) / POLL_DURATION.as_secs_f64();
@@ -46,19 +46,20 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     let rates = Measurement::new(
         "Answers a second to 200 clients that poll the status",
         Unit::Count,
-        ours.iter().map(rate),
+        current_polls.iter().map(rate),
     )
-    .with_baseline("1.7.0", theirs.iter().map(rate));
-    let is_twice = rates.ratio().is_some_and(|ratio| ratio >= 2.0);
+    .with_baseline("1.7.0", previous_polls.iter().map(rate));
+    let is_twice_as_fast = rates.ratio().is_some_and(|ratio| ratio >= 2.0);
     let false_faults = Measurement::new(
         "Of those in 30 s, with a false fault",
         Unit::Count,
-        ours.iter().map(faults),
+        current_polls.iter().map(faults),
     )
-    .with_baseline("1.7.0", theirs.iter().map(faults));
+    .with_baseline("1.7.0", previous_polls.iter().map(faults));
     Ok(vec![
-        rates.with_goal("at least twice those of 1.7.0", is_twice),
-        false_faults.with_goal("none", ours.iter().all(|polls| polls.faults == 0)),
+        rates.with_goal("at least twice those of 1.7.0", is_twice_as_fast),
+        false_faults
+            .with_goal("none", current_polls.iter().all(|polls| polls.faults == 0)),
     ])
 }
 

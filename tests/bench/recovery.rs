@@ -95,8 +95,9 @@ async fn measure(
     wait_until_idle(&service).await?;
 
     let (operator, file) = (service.command_line()?, service.root().join("snapshot.db"));
-    let [mut backups, mut packed, mut recoveries] = <[Pairs; 3]>::default();
-    let (mut cpu, mut recovery_cpu_times, mut packed_bytes) = (Vec::new(), Vec::new(), 0);
+    let [mut backups, mut python_backups, mut recoveries] = <[Pairs; 3]>::default();
+    let (mut cpu, mut recovery_cpu_times, mut python_archive_bytes) =
+        (Vec::new(), Vec::new(), 0);
     let scheduler = service.scheduler_pid().context("no scheduler runs")?;
     let mut added_memory = Vec::new();
     for round in 0..pairs::SHORT_OPERATION_RUNS {
@@ -112,8 +113,8 @@ async fn measure(
         // together, and hardly varies.
         if round == 0 {
             let started = Instant::now();
-            packed_bytes = pack_with_python(&file)?;
-            packed.push(ours, by_hand + started.elapsed());
+            python_archive_bytes = pack_with_python(&file)?;
+            python_backups.push(ours, by_hand + started.elapsed());
         }
     }
     let gigabytes = f64::from(u32::try_from(fs::metadata(&file)?.len() >> 20)?) / 1024.0;
@@ -169,7 +170,7 @@ async fn measure(
                 "`etcdctl snapshot save`",
             )
             .with_goal_near(backup),
-        packed
+        python_backups
             .measurement(
                 format!("The first of these backups, {case}"),
                 "snapshot and `tarfile`",
@@ -180,7 +181,7 @@ async fn measure(
             Unit::Megabytes,
             megabytes(fs::metadata(archive)?.len()),
         )
-        .with_baseline("`tarfile`", megabytes(packed_bytes)),
+        .with_baseline("`tarfile`", megabytes(python_archive_bytes)),
         cpu_row("backup", cpu, backups.baseline(), backup_cpu),
         Measurement::new(
             format!("Most memory that one backup adds to the scheduler, {case}"),
@@ -230,8 +231,8 @@ async fn recover(
     urls: Vec<String>,
 ) -> Result<(Duration, Duration, Duration)> {
     let (operator, root) = (service.command_line()?, service.root().to_owned());
-    let mut bare = ByHand::founded(service, LARGE_QUOTA_MB).await?;
-    let bare_urls = bare.urls();
+    let mut baseline_cluster = ByHand::founded(service, LARGE_QUOTA_MB).await?;
+    let baseline_urls = baseline_cluster.urls();
     let members: Vec<_> = (0..MEMBERS)
         .map(|agent| service.process_on("etcd", agent))
         .collect::<Result<_>>()?;
@@ -245,29 +246,30 @@ async fn recover(
             .status()?;
         ensure!(emptied.success(), "find: {emptied}");
         service.signal(pid, Signal::KILL)?;
-        bare.kill(number);
+        baseline_cluster.kill(number);
     }
     tokio::time::sleep(DOWNTIME_BEFORE_RESTORE).await;
 
     rustix::fs::sync();
-    let written = tokio::spawn(time_until_first_write(bare_urls, Instant::now()));
+    let first_write = tokio::spawn(time_until_first_write(baseline_urls, Instant::now()));
     let unpacked = Command::new("tar")
         .args(["-xzf", "backup.tar.gz"])
         .current_dir(&root)
         .status()?;
     ensure!(unpacked.success(), "tar: {unpacked}");
-    bare.restore(Source::Snapshot(&root.join("etcd_snapshot.db")))
+    baseline_cluster
+        .restore(Source::Snapshot(&root.join("etcd_snapshot.db")))
         .await?;
-    let by_hand = written.await??;
-    drop(bare);
+    let by_hand = first_write.await??;
+    drop(baseline_cluster);
 
     rustix::fs::sync();
     let before = scheduler_cpu(service)?;
-    let written = tokio::spawn(time_until_first_write(urls, Instant::now()));
+    let first_write = tokio::spawn(time_until_first_write(urls, Instant::now()));
     operator
         .succeed("restore latest --yes --without-saving-present-data")
         .await?;
-    let ours = written.await??;
+    let ours = first_write.await??;
     Ok((
         ours,
         by_hand,

@@ -60,51 +60,58 @@ async fn measure(
         .await?;
     // Load the snapshot into the baseline cluster, so that the baseline script has as much data to
     // back up and replace as our restore has.
-    let mut bare = ByHand::founded(service, LARGE_QUOTA_MB).await?;
-    bare.restore(Source::Snapshot(&snapshot)).await?;
+    let mut baseline_cluster = ByHand::founded(service, LARGE_QUOTA_MB).await?;
+    baseline_cluster
+        .restore(Source::Snapshot(&snapshot))
+        .await?;
 
     let [
         mut outages,
         mut until_serving,
-        mut serves_as_dcos,
+        mut until_serving_vs_dcos,
         mut totals,
-        mut unsaved,
+        mut totals_vs_no_backup,
     ] = <[Pairs; 5]>::default();
     let mut phases = <[Vec<Duration>; 4]>::default();
     let mut source = None;
     for round in 0..rounds {
-        bare.delete_replaced_data()?;
+        baseline_cluster.delete_replaced_data()?;
         let (ours, saved) = restore(service, source.as_ref(), round, &mut phases).await?;
         source = Some(saved);
 
-        let (urls, leader) = (bare.urls(), bare.leader_url().await?);
+        let (urls, leader) = (
+            baseline_cluster.urls(),
+            baseline_cluster.leader_url().await?,
+        );
         let follower = urls.iter().find(|url| **url != leader).cloned();
         let follower = follower.context("no follower")?;
-        let mut saving = Duration::ZERO;
+        let mut safety_backup_time = Duration::ZERO;
         let script = async {
-            saving = block_in_place(|| save_by_hand(&follower, &safety_backup))?;
-            bare.restore(Source::Snapshot(&snapshot)).await
+            safety_backup_time =
+                block_in_place(|| save_by_hand(&follower, &safety_backup))?;
+            baseline_cluster.restore(Source::Snapshot(&snapshot)).await
         };
         let script = run_during_writes(urls.clone(), leader, round, script).await?;
         fs::remove_file(&safety_backup)?;
 
-        bare.delete_replaced_data()?;
-        let leader = bare.leader_url().await?;
-        let unpacking = bare.restore(Source::Archive(&archive));
-        let as_dcos = run_during_writes(urls, leader, round, unpacking).await?;
+        baseline_cluster.delete_replaced_data()?;
+        let leader = baseline_cluster.leader_url().await?;
+        let unpacking = baseline_cluster.restore(Source::Archive(&archive));
+        let dcos_run = run_during_writes(urls, leader, round, unpacking).await?;
 
         outages.push(ours.outage, script.outage);
         until_serving.push(ours.until_serving, script.until_serving);
-        serves_as_dcos.push(ours.until_serving, as_dcos.until_serving);
+        until_serving_vs_dcos.push(ours.until_serving, dcos_run.until_serving);
         totals.push(ours.total, script.total);
-        unsaved.push(ours.total, script.total.saturating_sub(saving));
+        totals_vs_no_backup
+            .push(ours.total, script.total.saturating_sub(safety_backup_time));
     }
     let last = source.context("no round has run")?;
-    let held = format!("backup get {} {}", last.id, last.key);
-    last.check(&operator.succeed(&held).await?)?;
+    let get_command = format!("backup get {} {}", last.id, last.key);
+    last.check(&operator.succeed(&get_command).await?)?;
 
     let values = values.name();
-    let until_it_serves = format!("Until the restored cluster serves, {values}");
+    let serving_label = format!("Until the restored cluster serves, {values}");
     let mut rows = vec![
         outages
             .measurement(
@@ -112,17 +119,17 @@ async fn measure(
                 "by hand",
             )
             .with_goal_near(0.24),
-        serves_as_dcos
-            .measurement(&until_it_serves, "as `dcos-etcdctl restore`")
+        until_serving_vs_dcos
+            .measurement(&serving_label, "as `dcos-etcdctl restore`")
             .with_goal_near(1.0),
-        until_serving.measurement(until_it_serves, "by hand, with a safety backup"),
+        until_serving.measurement(serving_label, "by hand, with a safety backup"),
         totals
             .measurement(
                 format!("Whole restore of 1.2 GB, {values}"),
                 "by hand, with a safety backup",
             )
             .with_goal_near(2.6),
-        unsaved
+        totals_vs_no_backup
             .measurement(
                 format!("The same restores, {values}"),
                 "by hand, without a safety backup",
@@ -189,9 +196,15 @@ struct SafetyBackup {
 
 impl SafetyBackup {
     fn check(&self, value: &str) -> Result<()> {
-        let (last_counter, held) = (self.last_counter, value.trim().parse::<u64>()?);
-        eprintln!("{last_counter} writes acknowledged, {held} in the safety backup");
-        ensure!(last_counter > 0 && held >= last_counter, "writes are lost");
+        let (last_counter, saved_counter) =
+            (self.last_counter, value.trim().parse::<u64>()?);
+        eprintln!(
+            "{last_counter} writes acknowledged, {saved_counter} in the safety backup"
+        );
+        ensure!(
+            last_counter > 0 && saved_counter >= last_counter,
+            "writes are lost"
+        );
         Ok(())
     }
 }
@@ -211,26 +224,26 @@ async fn restore(
     let leader = leader.and_then(|pod| pod.client_url.clone());
     let id = source.map_or("latest", |source| &source.id);
     let command = format!("restore {id} --yes --wait");
-    let mut ends = None;
+    let mut phase_ends = None;
     let restoring = async {
-        let (_, seen) =
+        let (_, staging_ends) =
             tokio::try_join!(operator.succeed(&command), watch_staging(service))?;
-        ends = Some(seen);
+        phase_ends = Some(staging_ends);
         Ok(())
     };
     let run =
         run_during_writes(urls.clone(), leader.context("no leader")?, round, restoring)
             .await?;
 
-    let [transferred, staged] = ends.context("the phases were not seen")?;
-    let ends = [
+    let [transferred, staged] = phase_ends.context("the phases were not seen")?;
+    let phase_ends = [
         transferred - run.began,
         staged - run.began,
         run.until_serving,
         run.total,
     ];
     let mut begin = Duration::ZERO;
-    for (times, end) in phases.iter_mut().zip(ends) {
+    for (times, end) in phases.iter_mut().zip(phase_ends) {
         times.push(end.saturating_sub(begin));
         begin = end;
     }
@@ -279,11 +292,11 @@ async fn wait_until(
     service: &Service,
     condition: impl Fn(&ServiceStatus) -> bool,
 ) -> Result<Instant> {
-    const LIMIT: Duration = Duration::from_secs(600);
+    const TIMEOUT: Duration = Duration::from_secs(600);
     let began = Instant::now();
     while !condition(&service.status().await?) {
         ensure!(
-            began.elapsed() < LIMIT,
+            began.elapsed() < TIMEOUT,
             "a phase of the restore was not seen"
         );
         tokio::time::sleep(POLL_INTERVAL).await;

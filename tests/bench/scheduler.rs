@@ -24,7 +24,7 @@ const SLOW_COMMIT: Duration = Duration::from_millis(50);
 pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
     let mut service = Service::on_agents(3).await?;
     service.use_programs_in(&build.directory);
-    let (birth, _) = birth::birth(&mut service).await?;
+    let (bootstrap, _) = birth::birth(&mut service).await?;
     tokio::time::sleep(SETTLE_TIME).await;
     let at_rest = spent_during(&service, IDLE_MEASUREMENT_TIME).await?;
     let share = 100.0 * at_rest.cpu.div_duration_f64(at_rest.time);
@@ -54,7 +54,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
             measured: format!(
                 "{:.2} s against {:.2} s",
                 slow_bootstrap.time.as_secs_f64(),
-                birth.time.as_secs_f64()
+                bootstrap.time.as_secs_f64()
             ),
             goal: None,
         },

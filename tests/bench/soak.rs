@@ -86,6 +86,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     Ok(rows.collect())
 }
 
+/// Samples the scheduler throughout the soak test, and returns the samples of each third of it.
 async fn sample_thirds(service: &Service) -> Result<Vec<Vec<Sample>>> {
     let mut thirds = Vec::new();
     for _ in 0..3 {

@@ -55,12 +55,12 @@ fn machine_cpu_time() -> Result<Duration> {
 fn parse_machine_cpu_time(stat: &str) -> Option<Duration> {
     let ticks = stat.lines().next()?.split_whitespace().skip(1);
     let ticks: Vec<u64> = ticks.map(|it| it.parse().ok()).collect::<Option<_>>()?;
-    let [user, nice, system, _idle, _disk, hard, soft, ..] = ticks[..] else {
+    let [user, nice, system, _idle, _iowait, irq, softirq, ..] = ticks[..] else {
         return None;
     };
     let milliseconds = u64::try_from(TICK.as_millis()).ok()?;
     Some(Duration::from_millis(
-        (user + nice + system + hard + soft) * milliseconds,
+        (user + nice + system + irq + softirq) * milliseconds,
     ))
 }
 

@@ -11,7 +11,7 @@ use etcd_backup::unpacking::Unpacked;
 use etcd_config::PlacementConstraints;
 use etcd_keys::changes::{Batch, ChangeLog};
 use etcd_keys::rewriting::{Leases, compact};
-use etcd_keys::{Database, Scratch, Wanted, key_listing, usage};
+use etcd_keys::{Database, ReadFilter, Scratch, key_listing, usage};
 use mesos_v1::recordio::RecordDecoder;
 
 static TARGET: LazyLock<fn(&[u8])> =
@@ -31,13 +31,13 @@ static TARGET: LazyLock<fn(&[u8])> =
 libfuzzer_sys::fuzz_target!(|data: &[u8]| TARGET(data));
 
 fn bbolt(mut data: &[u8]) {
-    let wanted = Wanted {
+    let filter = ReadFilter {
         values: true,
-        is_checked: true,
-        ..Wanted::default()
+        skips_checksum: true,
+        ..ReadFilter::default()
     };
     let scratch = scratch();
-    if let Ok(database) = Database::read(&mut data, &wanted, &scratch) {
+    if let Ok(database) = Database::read(&mut data, &filter, &scratch) {
         key_listing::keys(&database, u64::MAX, &mut |_| Ok(())).unwrap();
         usage::of(&database, b"", usage::DEPTH).unwrap();
     }
@@ -46,7 +46,7 @@ fn bbolt(mut data: &[u8]) {
 fn scratch() -> Scratch {
     Scratch {
         directory: std::env::temp_dir(),
-        stays_free: 0,
+        min_free_bytes: 0,
     }
 }
 
@@ -70,7 +70,7 @@ fn segment(data: &[u8]) {
     let _ = batch.revision_at(1);
     for change in &batch.changes {
         change.leases().for_each(drop);
-        change.of_keys(&Wanted::default()).for_each(drop);
+        change.of_keys(&ReadFilter::default()).for_each(drop);
     }
     let _ = ChangeLog::new(4, &scratch()).unwrap().add(batch);
 }

@@ -68,8 +68,10 @@ impl Browser {
             // are running.
             "timeouts": {"script": PATIENCE.as_millis()},
         });
-        let wanted = json!({"capabilities": {"alwaysMatch": options}});
-        let session = browser.send_command(Method::POST, "", &wanted).await?;
+        let capabilities = json!({"capabilities": {"alwaysMatch": options}});
+        let session = browser
+            .send_command(Method::POST, "", &capabilities)
+            .await?;
         let id = session["sessionId"].as_str().context("no session")?;
         browser.session = format!("{}/{id}", browser.session);
         Ok(browser)
@@ -113,19 +115,19 @@ impl Browser {
         Ok(text.as_str().unwrap_or_default().to_owned())
     }
 
-    /// Waits until the visible text of the page contains `wanted`.
-    pub async fn wait_for(&self, wanted: &str) -> Result<()> {
+    /// Waits until the visible text of the page contains `expected`.
+    pub async fn wait_for(&self, expected: &str) -> Result<()> {
         let started = Instant::now();
-        let mut last = String::new();
+        let mut page_text = String::new();
         while started.elapsed() < PATIENCE {
             // Reading the text fails while the browser navigates between two pages.
-            last = self.text().await.unwrap_or(last);
-            if last.contains(wanted) {
+            page_text = self.text().await.unwrap_or(page_text);
+            if page_text.contains(expected) {
                 return Ok(());
             }
             tokio::time::sleep(LOOK_AGAIN).await;
         }
-        bail!("not within {PATIENCE:?}: {wanted:?}. The page says:\n{last}")
+        bail!("not within {PATIENCE:?}: {expected:?}. The page says:\n{page_text}")
     }
 
     async fn find(&self, xpath: &str) -> Result<String> {

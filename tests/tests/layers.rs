@@ -43,7 +43,7 @@ fn check(heading: &str, directory: &str) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("..")
         .join(directory);
-    let (mut imports, mut upward) = (0, Vec::new());
+    let (mut imports, mut upward_imports) = (0, Vec::new());
     for file in sources(root.clone()) {
         let module = file
             .strip_prefix(&root)
@@ -52,7 +52,7 @@ fn check(heading: &str, directory: &str) {
             .unwrap()
             .replace('/', "::");
         let is_test = module.contains("tests") || module.contains("goldens");
-        let Some(own) = depth(&module).filter(|_| !is_test) else {
+        let Some(own_depth) = depth(&module).filter(|_| !is_test) else {
             continue;
         };
         let text = fs::read_to_string(&file).unwrap();
@@ -62,13 +62,13 @@ fn check(heading: &str, directory: &str) {
         let code = code.filter(|line| !line.trim_start().starts_with("//"));
         for used in code.flat_map(|line| line.split("crate::").skip(1)) {
             imports += 1;
-            if depth(used).is_none_or(|used| used < own) {
-                upward.push(format!("{module} uses crate::{used}"));
+            if depth(used).is_none_or(|used| used < own_depth) {
+                upward_imports.push(format!("{module} uses crate::{used}"));
             }
         }
     }
     assert!(imports > 40, "{layers:?}");
-    assert!(upward.is_empty(), "{upward:#?}");
+    assert!(upward_imports.is_empty(), "{upward_imports:#?}");
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn only_health_reads_single_probes() {
 /// and no decision may depend on them.
 #[test]
 fn only_status_makes_conditions_and_only_interfaces_read_them() {
-    let makes = |code: &str| {
+    let creates_condition = |code: &str| {
         code.contains("Condition::new(") || code.contains("Condition::of_service(")
     };
     for (path, code) in production_code("crates/planner/src") {
@@ -149,7 +149,7 @@ fn only_status_makes_conditions_and_only_interfaces_read_them() {
         );
     }
     for (path, code) in production_code("scheduler/src") {
-        assert!(!makes(&code), "{path} makes a condition");
+        assert!(!creates_condition(&code), "{path} makes a condition");
         let is_interface = ["api/", "web_ui/", "telemetry/"]
             .iter()
             .any(|layer| path.starts_with(layer));
@@ -205,7 +205,7 @@ fn connections_use_our_resolver() {
 /// the circuit breaker, the version rules and the check of the cluster ID.
 #[test]
 fn only_the_client_connects_to_members() {
-    const WAYS_TO_A_MEMBER: [&str; 6] = [
+    const MEMBER_ACCESS_PATTERNS: [&str; 6] = [
         "MemberClient",
         "etcd_client::",
         "external::",
@@ -231,10 +231,10 @@ fn only_the_client_connects_to_members() {
         let text = fs::read_to_string(&file).unwrap();
         let code = text.split("mod tests {").next().unwrap();
         let http = (!OTHER_HTTP_CLIENTS.contains(&path)).then_some("http_client()");
-        for way in WAYS_TO_A_MEMBER.into_iter().chain(http) {
+        for pattern in MEMBER_ACCESS_PATTERNS.into_iter().chain(http) {
             assert!(
-                !code.contains(way),
-                "{path}: replace {way} by adapters/members/client.rs"
+                !code.contains(pattern),
+                "{path}: replace {pattern} by adapters/members/client.rs"
             );
         }
     }
@@ -257,10 +257,10 @@ fn the_backup_service_passes_by_no_gate() {
         }
         let text = fs::read_to_string(&file).unwrap();
         let code = text.split("mod tests {").next().unwrap();
-        for way in ["MemberClient::", "etcd_client::", "tonic::"] {
+        for pattern in ["MemberClient::", "etcd_client::", "tonic::"] {
             assert!(
-                !code.contains(way),
-                "{path}: replace {way} by the trait Cluster"
+                !code.contains(pattern),
+                "{path}: replace {pattern} by the trait Cluster"
             );
         }
         waivers.extend(code.matches("disallowed_methods").map(|_| path.clone()));

@@ -36,22 +36,22 @@ const TEXTS: [&str; 10] = [
     "[[",
 ];
 
-fn random_value(random: &mut fastrand::Rng, row: &OptionRow) -> Value {
+fn random_value(rng: &mut fastrand::Rng, row: &OptionRow) -> Value {
     match row.kind {
         // Use only valid app IDs as names. Marathon refuses the other values of `TEXTS`, so Cosmos
         // would not install the package.
         _ if row.name == "service.name" => {
-            json!(random.choice(["a", "team/etcd", "3.5.21"]))
+            json!(rng.choice(["a", "team/etcd", "3.5.21"]))
         }
-        Kind::Switch => json!(random.bool()),
+        Kind::Switch => json!(rng.bool()),
         Kind::Whole { min, max, .. } => {
-            json!(random.choice([min, max, min.midpoint(max)]))
+            json!(rng.choice([min, max, min.midpoint(max)]))
         }
-        Kind::OneOf(numbers) => json!(random.choice(numbers)),
-        Kind::Cpus { min, max } => json!(random.choice([min.cpus(), max.cpus()])),
-        Kind::Word(words) => json!(random.choice(words)),
+        Kind::OneOf(numbers) => json!(rng.choice(numbers)),
+        Kind::Cpus { min, max } => json!(rng.choice([min.cpus(), max.cpus()])),
+        Kind::Word(words) => json!(rng.choice(words)),
         Kind::Text(_) | Kind::OptionalText(_) | Kind::JsonText(_) | Kind::List(_) => {
-            json!(random.choice(TEXTS))
+            json!(rng.choice(TEXTS))
         }
     }
 }
@@ -68,16 +68,16 @@ fn cases() -> Vec<Value> {
         json!({"service": {"name": "e".repeat(64)}}),
     ];
     let seed = std::env::var("PROPTEST_RNG_SEED").map_or(1, |seed| seed.parse().unwrap());
-    let (mut random, rows) = (
+    let (mut rng, rows) = (
         fastrand::Rng::with_seed(seed),
         Vec::from_iter(schema::scheduler_variables()),
     );
     for _ in 0..RANDOM_CASES {
         let mut options = json!({});
-        for _ in 0..random.usize(1..12) {
-            let row = *random.choice(&rows).unwrap();
+        for _ in 0..rng.usize(1..12) {
+            let row = *rng.choice(&rows).unwrap();
             let (section, key) = row.name.split_once('.').unwrap();
-            options[section][key] = random_value(&mut random, row);
+            options[section][key] = random_value(&mut rng, row);
         }
         cases.push(options);
     }
@@ -127,10 +127,10 @@ async fn any_options_of_the_schema_are_loaded_or_named_and_can_be_uninstalled() 
         .tls_certs_only([])
         .build()
         .unwrap();
-    let on_this_machine = json!({"scheduler": {"masters": "127.0.0.1:1", "zookeeper": "", "dcos_url": NOWHERE}});
+    let local_options = json!({"scheduler": {"masters": "127.0.0.1:1", "zookeeper": "", "dcos_url": NOWHERE}});
     for (port, options) in (8080..).zip(cases()) {
-        let whole = merged(on_this_machine.clone(), &options);
-        let app = render::app_by_schema(&package, &whole, None, "").unwrap();
+        let merged_options = merged(local_options.clone(), &options);
+        let app = render::app_by_schema(&package, &merged_options, None, "").unwrap();
         let (address, sandbox) = (
             SocketAddr::from((lease.ip(1), port)),
             tempfile::tempdir().unwrap(),
@@ -142,13 +142,13 @@ async fn any_options_of_the_schema_are_loaded_or_named_and_can_be_uninstalled() 
             .await
             .unwrap();
         let errors = String::from_utf8_lossy(&start.stderr);
-        let mut given = schema::options().filter(|row| {
+        let mut given_options = schema::options().filter(|row| {
             options
                 .pointer(&format!("/{}", row.name.replace('.', "/")))
                 .is_some()
         });
         assert!(
-            start.status.success() || given.any(|row| errors.contains(row.name)),
+            start.status.success() || given_options.any(|row| errors.contains(row.name)),
             "{options}: {errors}"
         );
 

@@ -33,8 +33,12 @@ async fn at_rest_beside_a_second_service_in_the_same_role() {
     let before = service.before.clone();
 
     lose_state(&mut service);
-    let is_back = |status: &ServiceStatus| is_healthy(status) && was_taken_over(status);
-    let after = service.wait_for("it is taken over", is_back).await.unwrap();
+    let is_adopted =
+        |status: &ServiceStatus| is_healthy(status) && was_taken_over(status);
+    let after = service
+        .wait_for("it is taken over", is_adopted)
+        .await
+        .unwrap();
     assert_eq!(member_ids(&after), member_ids(&before));
     assert_eq!(task_ids(&after), task_ids(&before));
     assert_eq!(after.framework_id, before.framework_id);
@@ -50,9 +54,10 @@ async fn at_rest_beside_a_second_service_in_the_same_role() {
     // Restart the two members that were not replaced. They must come back on their own volumes.
     let restart = "plan start rolling-restart";
     service.dcos_etcd(restart).await.unwrap();
-    let is_known = |status: &ServiceStatus| is_healthy(status) && !was_taken_over(status);
+    let are_options_known =
+        |status: &ServiceStatus| is_healthy(status) && !was_taken_over(status);
     service
-        .wait_for("all options are known", is_known)
+        .wait_for("all options are known", are_options_known)
         .await
         .unwrap();
     let (last, _) = service.wait_until_well().await.unwrap();
@@ -105,7 +110,8 @@ async fn in_the_middle_of_a_change() {
         .wait_until_said("backup list", "complete")
         .await
         .unwrap();
-    let three = |status: &ServiceStatus| is_healthy(status) && status.pods.len() == 3;
+    let has_three_healthy_members =
+        |status: &ServiceStatus| is_healthy(status) && status.pods.len() == 3;
     for (command, failpoint) in [
         // The state is lost while the new member is running but is not a voter yet.
         ("pod replace etcd-1", "after-launch"),
@@ -120,13 +126,16 @@ async fn in_the_middle_of_a_change() {
         println!("{command}, {failpoint}");
         service.kill_scheduler().unwrap();
         service.start_scheduler(Some(failpoint)).unwrap();
-        service.wait_for("it is at rest", three).await.unwrap();
+        service
+            .wait_for("it is at rest", has_three_healthy_members)
+            .await
+            .unwrap();
         // The scheduler may die before it can answer.
         let _ = service.command_line().unwrap().run(command).await;
         service.wait_until_crash(failpoint).await.unwrap();
         lose_state(&mut service);
         let status = service
-            .wait_for("three members serve", three)
+            .wait_for("three members serve", has_three_healthy_members)
             .await
             .unwrap();
         service.members_are(&status);

@@ -33,11 +33,11 @@ async fn run(service: &Service, line: &str) -> String {
 }
 
 async fn at_rest(service: &mut Service) -> ServiceStatus {
-    let rests = |it: &ServiceStatus| {
+    let is_idle = |it: &ServiceStatus| {
         is_healthy(it) && it.plans.iter().all(|plan| !plan.has_work())
     };
     service
-        .wait_for("the service is at rest", rests)
+        .wait_for("the service is at rest", is_idle)
         .await
         .unwrap()
 }
@@ -47,21 +47,29 @@ fn restart_scheduler(service: &mut Service) {
     service.start_scheduler(None).unwrap();
 }
 
-/// Waits until the status recommends a command that begins with `start`, and runs it with `flags`
+/// Waits until the status recommends a command that begins with `prefix`, and runs it with `flags`
 /// appended.
-pub(crate) async fn run_advised_command(service: &mut Service, start: &str, flags: &str) {
-    let advised = |status: &ServiceStatus| {
+pub(crate) async fn run_advised_command(
+    service: &mut Service,
+    prefix: &str,
+    flags: &str,
+) {
+    let advised_command = |status: &ServiceStatus| {
         let advice = status.next_step()?.advice;
         advice
             .split('`')
-            .find(|it| it.starts_with(start))
+            .find(|it| it.starts_with(prefix))
             .map(str::to_owned)
     };
     let status = service
-        .wait_for(start, |it| advised(it).is_some())
+        .wait_for(prefix, |it| advised_command(it).is_some())
         .await
         .unwrap();
-    run(service, &format!("{} {flags}", advised(&status).unwrap())).await;
+    run(
+        service,
+        &format!("{} {flags}", advised_command(&status).unwrap()),
+    )
+    .await;
 }
 
 /// Powers off the hosts of etcd-1 and etcd-2, marks their agents as gone in Mesos, and adds two new

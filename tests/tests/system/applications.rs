@@ -27,6 +27,7 @@ postgresql:
 /// A stand-in for systemd: `systemctl` stops both nodes' Patroni, which the loop in `start_node` starts again.
 const SYSTEMCTL: &str = "systemctl() { touch 1.restart 2.restart; while [ -e 1.restart -o -e 2.restart ]; do sleep 0.1; done; }\n";
 
+/// An etcd service, with the shell in which its client applications run.
 struct Site {
     service: Service,
     shell: Shell,
@@ -55,10 +56,13 @@ impl Site {
         self.shell.run(&self.guide_block(words));
     }
 
-    fn configure_patroni(&self, more: &str) {
+    fn configure_patroni(&self, extra_config: &str) {
         fs::write(
             self.shell.0.join("patroni.yml"),
-            format!("{POSTGRESQL}{}{more}", self.guide_block("scope: pg")),
+            format!(
+                "{POSTGRESQL}{}{extra_config}",
+                self.guide_block("scope: pg")
+            ),
         )
         .unwrap();
     }
@@ -136,7 +140,7 @@ impl Site {
         let _watch = self
             .shell
             .start("watch", &format!("{proxy} watch --rev 1 /event"));
-        let held = self
+        let lock_keys = self
             .shell
             .wait_for("etcdctl get --prefix --keys-only /lock", |it| {
                 !it.is_empty()
@@ -146,7 +150,7 @@ impl Site {
             "for n in $(seq 9999); do etcdctl put /event $n; sleep 0.5; done",
         );
         for (drained, pod) in before.pods.iter().enumerate() {
-            let new = self
+            let new_host = self
                 .service
                 .cluster
                 .add_agent()
@@ -155,7 +159,7 @@ impl Site {
                 .hostname
                 .clone();
             self.shell
-                .wait_for(&format!("dcos-etcd agent may-delete {new}"), |it| {
+                .wait_for(&format!("dcos-etcd agent may-delete {new_host}"), |it| {
                     it.contains("may be deleted")
                 });
             let drain = format!("dcos-etcd agent drain {}", pod.host.as_ref().unwrap());
@@ -174,7 +178,7 @@ impl Site {
         assert_eq!(
             self.shell
                 .run(&format!("{proxy} get --prefix --keys-only /lock")),
-            held
+            lock_keys
         );
         assert!(lock.try_wait().unwrap().is_none());
     }

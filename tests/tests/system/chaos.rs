@@ -100,16 +100,16 @@ async fn nothing_is_lost_and_nothing_stays_open() {
         let witness = Witness::start_at(client_urls(&status), Some(tls.clone()))
             .await
             .unwrap();
-        let mut broken = Vec::new();
+        let mut faults = Vec::new();
         for _ in 0..rng.usize(1..=MAX_FAULTS_PER_ROUND) {
             let (what, fault) = break_something(&mut site, &client, &mut rng).await;
             report.note(&what);
-            broken.extend(fault);
+            faults.extend(fault);
             tokio::time::sleep(MAX_WAIT_BETWEEN_FAULTS.mul_f64(rng.f64())).await;
         }
         tokio::time::sleep(MAX_WAIT_BEFORE_REPAIR.mul_f64(rng.f64())).await;
         report.note("all is mended");
-        for fault in broken {
+        for fault in faults {
             repair(&mut site, fault).unwrap();
         }
         let active =
@@ -119,9 +119,9 @@ async fn nothing_is_lost_and_nothing_stays_open() {
         ));
         status = site.settled().await;
         witness.members_are_at(client_urls(&status), Some(tls.clone()));
-        let testimony = witness.finish().await.unwrap();
-        report.note(&testimony.summary());
-        testimony.check().unwrap();
+        let observations = witness.finish().await.unwrap();
+        report.note(&observations.summary());
+        observations.check().unwrap();
         assert_eq!(site.shell.run(MEMORY_RESTARTS), "");
     }
     // Retry both commands, since each is refused while an automatic backup or verification runs.
@@ -225,12 +225,12 @@ fn break_cluster(
                 2 => "plan start rolling-restart".to_owned(),
                 _ => "backup create".to_owned(),
             };
-            let ended = site
+            let output = site
                 .shell
                 .output(&format!("timeout 10 dcos-etcd --timeout 3 {command}"));
-            let error = String::from_utf8_lossy(&ended.stderr);
-            let said = error.lines().next().unwrap_or("accepted");
-            (format!("an operator types `{command}`: {said}"), None)
+            let error = String::from_utf8_lossy(&output.stderr);
+            let outcome = error.lines().next().unwrap_or("accepted");
+            (format!("an operator types `{command}`: {outcome}"), None)
         }
     }
 }
@@ -263,8 +263,8 @@ fn cut_something(
         to = vec![to[rng.usize(..to.len())]];
     }
     let both_ways = rng.bool();
-    let back = to.iter().filter(|to| both_ways && **to != this_machine);
-    let mut cuts: Vec<_> = back.map(|to| (*to, from)).collect();
+    let reverse_links = to.iter().filter(|to| both_ways && **to != this_machine);
+    let mut cuts: Vec<_> = reverse_links.map(|to| (*to, from)).collect();
     cuts.extend(to.iter().map(|to| (from, *to)));
     // Keep only the cuts that succeed. An earlier fault of this round may already have cut a link.
     cuts.retain(|(from, to)| cut(service, *from, *to).is_ok());
@@ -287,25 +287,25 @@ fn cut(service: &Service, from: Ipv4Addr, to: Ipv4Addr) -> Result<()> {
 fn signal(
     service: &Service,
     agent: usize,
-    program: &str,
+    binary: &str,
     signal: Signal,
 ) -> (String, Option<InjectedFault>) {
     let host = agent + 2;
-    let Ok(pid) = service.process_on(program, agent) else {
-        return (format!("no {program} runs on host {host}"), None);
+    let Ok(pid) = service.process_on(binary, agent) else {
+        return (format!("no {binary} runs on host {host}"), None);
     };
     // Ignore errors, because the process may just have exited.
     let _ = service.signal(pid, signal);
-    let what = format!("{program} on host {host} gets {signal:?}");
+    let what = format!("{binary} on host {host} gets {signal:?}");
     (
         what,
         (signal == Signal::STOP).then_some(InjectedFault::Frozen(pid)),
     )
 }
 
-fn repair(site: &mut Site, broken: InjectedFault) -> Result<()> {
+fn repair(site: &mut Site, fault: InjectedFault) -> Result<()> {
     let service = &mut site.service;
-    match broken {
+    match fault {
         InjectedFault::Cut(cuts) => {
             let network = service.cluster.lease().network().context("no network")?;
             cuts.into_iter()

@@ -68,16 +68,15 @@ impl ContinuousBackupSite {
         service.set_option("backup", "continuous", json!(true));
         service.start_scheduler(None).unwrap();
         let status = service.wait_until_healthy().await.unwrap();
-        let recorded = ContinuousBackupSite {
+        let site = ContinuousBackupSite {
             client: etcd::client(&status).await.unwrap(),
             operator: service.command_line().unwrap(),
             service,
             store,
         };
-        recorded
-            .wait_for("a range", |it| !it.recoverable.is_empty())
+        site.wait_for("a range", |it| !it.recoverable.is_empty())
             .await;
-        recorded
+        site
     }
 
     /// Writes a key, retrying on errors, and returns the revision of the write.
@@ -87,8 +86,8 @@ impl ContinuousBackupSite {
         put.await.header().unwrap().revision()
     }
 
-    async fn run_cli(&self, words: &str) -> String {
-        self.operator.succeed(words).await.unwrap()
+    async fn run_cli(&self, command: &str) -> String {
+        self.operator.succeed(command).await.unwrap()
     }
 
     async fn wait_for(
@@ -152,39 +151,41 @@ impl ContinuousBackupSite {
 
 #[tokio::test]
 async fn a_key_that_no_full_backup_has_is_found_and_restored() {
-    let mut it = ContinuousBackupSite::start().await;
-    let added = it.put("/app/a", "morning").await;
-    let (changed, noon) = it.put_and_time("/app/a", "noon").await;
-    retry_until_ok(async || it.client.kv_client().delete("/app/a", None).await).await;
-    let history = it.run_cli("backup history --prefix /app/ --since 1h").await;
+    let mut site = ContinuousBackupSite::start().await;
+    let added_revision = site.put("/app/a", "morning").await;
+    let (changed_revision, noon) = site.put_and_time("/app/a", "noon").await;
+    retry_until_ok(async || site.client.kv_client().delete("/app/a", None).await).await;
+    let history = site
+        .run_cli("backup history --prefix /app/ --since 1h")
+        .await;
     let history: Vec<_> = history
         .lines()
         .map(|it| it.split_once("  ").unwrap().1)
         .collect();
     let rows = [
-        (changed + 1, "deleted"),
-        (changed, "changed"),
-        (added, "added  "),
+        (changed_revision + 1, "deleted"),
+        (changed_revision, "changed"),
+        (added_revision, "added  "),
     ];
     assert_eq!(
         history,
         rows.map(|(at, what)| format!("revision {at}  {what}  /app/a"))
     );
     assert_eq!(
-        it.run_cli(&format!("backup get /app/a --revision {added}"))
+        site.run_cli(&format!("backup get /app/a --revision {added_revision}"))
             .await,
         "morning"
     );
-    refused(&it.operator, "backup get latest /app/a", "has no key").await;
-    refused(&it.operator, "restore --at 2d --yes", "does not cover").await;
-    let diff = it
-        .run_cli(&format!("backup diff --revision {changed} /app/"))
+    refused(&site.operator, "backup get latest /app/a", "has no key").await;
+    refused(&site.operator, "restore --at 2d --yes", "does not cover").await;
+    let diff = site
+        .run_cli(&format!("backup diff --revision {changed_revision} /app/"))
         .await;
     assert!(diff.contains("1 deleted"), "{diff}");
 
-    let file = it.service.root().join("moment.db");
-    it.run_cli(&format!(
-        "backup download {} --revision {added}",
+    let file = site.service.root().join("moment.db");
+    site.run_cli(&format!(
+        "backup download {} --revision {added_revision}",
         file.display()
     ))
     .await;
@@ -194,30 +195,32 @@ async fn a_key_that_no_full_backup_has_is_found_and_restored() {
         .args([file.with_extension("etcd"), file]);
     assert!(etcdutl.output().unwrap().status.success());
 
-    it.run_cli(&format!("restore --prefix /app/ --revision {added} --yes"))
-        .await;
-    let status = it.service.status().await.unwrap();
+    site.run_cli(&format!(
+        "restore --prefix /app/ --revision {added_revision} --yes"
+    ))
+    .await;
+    let status = site.service.status().await.unwrap();
     assert_eq!(
         etcd::get(&status, "/app/a").await.unwrap().unwrap(),
         "morning"
     );
-    let verified: Backup = json(&it.operator, "backup verify latest").await;
-    assert!(verified.verified_moment.unwrap().revision > Some(changed + 1));
+    let verified: Backup = json(&site.operator, "backup verify latest").await;
+    assert!(verified.verified_moment.unwrap().revision > Some(changed_revision + 1));
 
-    let (last, _) = it.put_and_time("/app/a", "evening").await;
-    it.run_cli(&format!("restore --at {noon} --yes --wait"))
+    let (last, _) = site.put_and_time("/app/a", "evening").await;
+    site.run_cli(&format!("restore --at {noon} --yes --wait"))
         .await;
-    let status = it.service.wait_until_healthy().await.unwrap();
+    let status = site.service.wait_until_healthy().await.unwrap();
     assert_eq!(etcd::get(&status, "/app/a").await.unwrap().unwrap(), "noon");
-    it.wait_for("a new timeline", |it| it.recoverable.len() == 2)
+    site.wait_for("a new timeline", |it| it.recoverable.len() == 2)
         .await;
     assert_eq!(
-        it.run_cli(&format!("backup get /app/a --revision {last}"))
+        site.run_cli(&format!("backup get /app/a --revision {last}"))
             .await,
         "evening"
     );
     assert!(
-        it.run_cli("status")
+        site.run_cli("status")
             .await
             .contains("Continuous backup: RPO")
     );
@@ -225,147 +228,154 @@ async fn a_key_that_no_full_backup_has_is_found_and_restored() {
 
 #[tokio::test]
 async fn interruptions_leave_no_silent_gap() {
-    let mut it = ContinuousBackupSite::start().await;
-    let (_, before) = it.put_and_time("key", "before").await;
+    let mut site = ContinuousBackupSite::start().await;
+    let (_, before) = site.put_and_time("key", "before").await;
     // This change is in the scheduler's memory only.
-    it.put("key", "unstored").await;
-    it.service.kill_scheduler().unwrap();
+    site.put("key", "unstored").await;
+    site.service.kill_scheduler().unwrap();
     let meanwhile = now().await;
-    let missed = it.put("key", "missed").await;
-    it.restart_scheduler().await;
-    assert_eq!(it.wait_until_stored(missed).await.len(), 1);
+    let missed = site.put("key", "missed").await;
+    site.restart_scheduler().await;
+    assert_eq!(site.wait_until_stored(missed).await.len(), 1);
     refused(
-        &it.operator,
+        &site.operator,
         &format!("backup get key --at {meanwhile}"),
         "no exact time",
     )
     .await;
     refused(
-        &it.operator,
+        &site.operator,
         &format!("backup get key --at {before}"),
         "no exact time",
     )
     .await;
     assert_eq!(
-        it.run_cli(&format!("backup get key --revision {}", missed - 1))
+        site.run_cli(&format!("backup get key --revision {}", missed - 1))
             .await,
         "unstored"
     );
 
     for agent in 0..3 {
-        it.service
-            .signal(it.service.process_on("etcd", agent).unwrap(), Signal::KILL)
+        site.service
+            .signal(
+                site.service.process_on("etcd", agent).unwrap(),
+                Signal::KILL,
+            )
             .unwrap();
         assert_eq!(
-            it.wait_until_stored(it.put("key", "member").await)
+            site.wait_until_stored(site.put("key", "member").await)
                 .await
                 .len(),
             1
         );
-        it.service.wait_until_healthy().await.unwrap();
+        site.service.wait_until_healthy().await.unwrap();
     }
 
     // Make the backup store unavailable, and write more than the scheduler buffers in memory.
-    let away = it.store.with_extension("away");
-    fs::rename(&it.store, &away).unwrap();
+    let moved_store = site.store.with_extension("away");
+    fs::rename(&site.store, &moved_store).unwrap();
     for _ in 0..20 {
-        it.put("large", &"x".repeat(1 << 20)).await;
+        site.put("large", &"x".repeat(1 << 20)).await;
     }
-    let last = it.put("key", "store").await;
-    fs::rename(&away, &it.store).unwrap();
-    it.wait_until_gapless(last).await;
+    let last = site.put("key", "store").await;
+    fs::rename(&moved_store, &site.store).unwrap();
+    site.wait_until_gapless(last).await;
     assert_eq!(
-        it.run_cli(&format!("backup get key --revision {last}"))
+        site.run_cli(&format!("backup get key --revision {last}"))
             .await,
         "store"
     );
 
-    let (lost, _) = it.put_and_time("key", "lost").await;
-    let segment = it.newest_segment();
+    let (lost, _) = site.put_and_time("key", "lost").await;
+    let segment = site.newest_segment();
     // Without this later write, the next full backup would be taken at the lost revision, and would
     // make it recoverable again.
-    it.put("key", "later").await;
+    site.put("key", "later").await;
     let name = segment.file_name().unwrap().to_str().unwrap();
     fs::write(&segment, vec![0; fs::read(&segment).unwrap().len()]).unwrap();
     refused(
-        &it.operator,
+        &site.operator,
         &format!("backup get key --revision {lost}"),
         name,
     )
     .await;
-    it.wait_until_stored(it.put("key", "after the damage").await)
+    site.wait_until_stored(site.put("key", "after the damage").await)
         .await;
-    assert!(it.run_cli("backup list").await.contains(name));
+    assert!(site.run_cli("backup list").await.contains(name));
 
-    it.service.kill_scheduler().unwrap();
-    it.put("key", "compacted").await;
-    let newest = it.put("key", "kept").await;
-    it.client.compact(newest, None).await.unwrap();
-    it.restart_scheduler().await;
-    let ranges = it.wait_until_stored(newest).await;
+    site.service.kill_scheduler().unwrap();
+    site.put("key", "compacted").await;
+    let newest = site.put("key", "kept").await;
+    site.client.compact(newest, None).await.unwrap();
+    site.restart_scheduler().await;
+    let ranges = site.wait_until_stored(newest).await;
     assert!(ranges[ranges.len() - 2].gap.is_some(), "{ranges:?}");
     assert!(
-        it.run_cli("events")
+        site.run_cli("events")
             .await
             .contains("etcd has compacted changes")
     );
 
-    let count = it.wait_for("a list", |_| true).await.backups.len();
-    it.client.role_add("reader").await.unwrap();
+    let count = site.wait_for("a list", |_| true).await.backups.len();
+    site.client.role_add("reader").await.unwrap();
     let is_taken =
         |it: &BackupList| it.backups.get(count).is_some_and(|it| it.content.is_some());
-    it.wait_for("a backup with the role", is_taken).await;
+    site.wait_for("a backup with the role", is_taken).await;
     assert!(
-        it.run_cli("events")
+        site.run_cli("events")
             .await
             .contains("users or roles have changed")
     );
 
-    let (last, _) = it.put_and_time("key", "before the compaction").await;
-    it.put("key", "after it").await;
-    it.run_cli("defragment --free-space").await;
-    it.run_cli("plan watch maintenance").await;
-    assert_eq!(it.wait_until_stored(last + 1).await.len(), ranges.len());
+    let (last, _) = site.put_and_time("key", "before the compaction").await;
+    site.put("key", "after it").await;
+    site.run_cli("defragment --free-space").await;
+    site.run_cli("plan watch maintenance").await;
+    assert_eq!(site.wait_until_stored(last + 1).await.len(), ranges.len());
 }
 
 #[tokio::test]
 async fn at_most_15_s_are_lost_with_all_hosts_and_the_scheduler() {
-    let mut it = ContinuousBackupSite::start().await;
-    let status = it.service.status().await.unwrap();
+    let mut site = ContinuousBackupSite::start().await;
+    let status = site.service.status().await.unwrap();
     // Write for 19.5 s, so that the hosts are lost just before the second segment is due for
     // upload.
     let (started, mut acknowledged) = (Instant::now(), Vec::new());
     while started.elapsed() < Duration::from_millis(19_500) {
-        it.put("count", &acknowledged.len().to_string()).await;
+        site.put("count", &acknowledged.len().to_string()).await;
         acknowledged.push(started.elapsed());
         sleep(Duration::from_millis(20)).await;
     }
-    it.service.kill_scheduler().unwrap();
+    site.service.kill_scheduler().unwrap();
     for pod in &status.pods {
-        let id = it
+        let id = site
             .service
             .agent_id(pod.host.as_deref().unwrap())
             .await
             .unwrap();
-        let agent = it.service.agent_of(&status, &pod.name).unwrap();
-        it.service.cluster.agents()[agent].host_reboot().unwrap();
-        it.service.mark_gone(id).await.unwrap();
-        it.service.cluster.add_agent().unwrap();
+        let agent = site.service.agent_of(&status, &pod.name).unwrap();
+        site.service.cluster.agents()[agent].host_reboot().unwrap();
+        site.service.mark_gone(id).await.unwrap();
+        site.service.cluster.add_agent().unwrap();
     }
-    it.service.start_scheduler(None).unwrap();
+    site.service.start_scheduler(None).unwrap();
     let advised_command = |status: &ServiceStatus| {
         let (_, command) = status.waiting.as_ref()?.text.split_once("`restore ")?;
         Some(format!("restore {} --yes", command.split_once('`')?.0))
     };
-    let advice = it
+    let advice = site
         .service
         .wait_for("a restore is advised", |it| advised_command(it).is_some());
     let command = advised_command(&advice.await.unwrap()).unwrap();
-    it.run_cli(&command).await;
+    site.run_cli(&command).await;
     let is_new = |now: &ServiceStatus| {
         is_healthy(now) && now.cluster.cluster_id != status.cluster.cluster_id
     };
-    let status = it.service.wait_for("it is restored", is_new).await.unwrap();
+    let status = site
+        .service
+        .wait_for("it is restored", is_new)
+        .await
+        .unwrap();
     let count: usize = etcd::get(&status, "count")
         .await
         .unwrap()

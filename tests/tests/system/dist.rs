@@ -42,18 +42,18 @@ pub(crate) fn file(name: &str) -> PathBuf {
     Path::new(DIST).join(name)
 }
 
-fn unpack(platform: &str, into: &Path) -> PathBuf {
+fn unpack(platform: &str, destination: &Path) -> PathBuf {
     let name = format!("etcd-mesos-{VERSION}-{platform}");
     assert!(
         Command::new("tar")
             .arg("-xf")
             .arg(file(&format!("{name}.tar.gz")))
-            .current_dir(into)
+            .current_dir(destination)
             .status()
             .unwrap()
             .success()
     );
-    into.join(name)
+    destination.join(name)
 }
 
 fn install_emulators() {
@@ -67,11 +67,11 @@ fn install_emulators() {
 #[test]
 fn the_mission_with_the_release_binaries() {
     let directory = tempfile::tempdir().unwrap();
-    let programs = unpack("linux-amd64", directory.path());
+    let binaries = unpack("linux-amd64", directory.path());
     crate::mission::run_on(
         &Machine::new("etcd release")
             .unwrap()
-            .with_programs_in(&programs)
+            .with_programs_in(&binaries)
             .unwrap(),
     );
 }

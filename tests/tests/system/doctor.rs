@@ -88,14 +88,14 @@ async fn each_finding_disappears_with_its_command() {
         });
         shell.run("dcos-etcd plan watch recovery; dcos-etcd plan watch update");
     }
-    let left: Vec<_> = findings(&shell.run("dcos-etcd doctor --json"))
+    let remaining_codes: Vec<_> = findings(&shell.run("dcos-etcd doctor --json"))
         .into_iter()
         .map(|it| it.code)
         .collect();
     // These findings remain. `local_backups` stays because a directory store is only as safe as its
     // disk. The `standby` tests cover moving the state, and the `production` tests cover API TLS.
     assert_eq!(
-        left,
+        remaining_codes,
         [
             "local_backups",
             "state_on_one_disk",

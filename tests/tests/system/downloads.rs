@@ -47,17 +47,17 @@ async fn proxy(listener: &TcpListener, service: &Service, fault: Fault) {
     let head = head.replacen("HTTP/1.1", "HTTP/1.0", 1);
     backend.write_all(head.as_bytes()).await.unwrap();
 
-    let mut first = vec![0; FAULT_AFTER];
-    backend.read_exact(&mut first).await.unwrap();
+    let mut first_bytes = vec![0; FAULT_AFTER];
+    backend.read_exact(&mut first_bytes).await.unwrap();
     match fault {
-        Fault::FlippedByte => first[FAULT_AFTER - 1] ^= 1,
+        Fault::FlippedByte => first_bytes[FAULT_AFTER - 1] ^= 1,
         Fault::MemberKilled => {
             let member = service.process_on("etcd", 0).unwrap();
             service.signal(member, Signal::KILL).unwrap();
         }
         Fault::None | Fault::LostConnection => {}
     }
-    client.write_all(&first).await.unwrap();
+    client.write_all(&first_bytes).await.unwrap();
     if !matches!(fault, Fault::LostConnection) {
         // Ignore errors, so that the client's connection is closed cleanly even if the scheduler's
         // connection breaks.

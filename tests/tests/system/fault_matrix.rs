@@ -33,7 +33,9 @@ use self::faults::Fault;
 use self::hosts::Site;
 use self::policy::{DECIDED_WITHIN, MemberWatch};
 
+/// The time after the injection by which the verdict must reflect the fault.
 const REPORTED_WITHIN: Duration = Duration::from_secs(20);
+/// The time after the injection by which the status must recommend a next step.
 const ADVISED_WITHIN: Duration = Duration::from_secs(45);
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
@@ -131,11 +133,11 @@ async fn run(fault: Fault) {
 
     let mut watch = MemberWatch::start(&site, fault, injection_time).await;
     let victims = fault.inject(&mut site).await;
-    let injected = Instant::now();
+    let injected_at = Instant::now();
     let mut last = sample(&site, None).await;
     loop {
         fault.sustain(&mut site);
-        let elapsed = injected.elapsed();
+        let elapsed = injected_at.elapsed();
         last = sample(&site, Some(last)).await;
         watch.observe(&site, &last);
         if elapsed >= REPORTED_WITHIN {
@@ -148,7 +150,7 @@ async fn run(fault: Fault) {
     assert_advised(&site, fault, &last);
 
     if has_replace_after {
-        while !watch.has_seen_replacement() && injected.elapsed() < DECIDED_WITHIN {
+        while !watch.has_seen_replacement() && injected_at.elapsed() < DECIDED_WITHIN {
             fault.sustain(&mut site);
             last = sample(&site, Some(last)).await;
             watch.observe(&site, &last);
@@ -218,7 +220,7 @@ fn assert_advised(site: &Site, fault: Fault, last: &Sample) {
 }
 
 async fn wait_until_fault_clears(site: &Site, fault: Fault, mut last: Sample) {
-    let (repaired, mut serving) = (Instant::now(), None);
+    let (repaired_at, mut serving_since) = (Instant::now(), None);
     loop {
         last = sample(site, Some(last)).await;
         let are_all_back = last.after.len() >= 3;
@@ -229,11 +231,11 @@ async fn wait_until_fault_clears(site: &Site, fault: Fault, mut last: Sample) {
         {
             break;
         }
-        serving = are_all_back.then(|| serving.unwrap_or_else(Instant::now));
+        serving_since = are_all_back.then(|| serving_since.unwrap_or_else(Instant::now));
         let is_late =
-            serving.is_some_and(|since| since.elapsed() > fault.clears_within());
+            serving_since.is_some_and(|since| since.elapsed() > fault.clears_within());
         assert!(
-            !is_late && repaired.elapsed() < PATIENCE,
+            !is_late && repaired_at.elapsed() < PATIENCE,
             "not gone: {}",
             last.describe()
         );

@@ -62,9 +62,9 @@ impl Dcos {
 
     /// The `dcos` client, without arguments.
     pub(crate) fn command(&self) -> Command {
-        let beside = self.client.parent().map(Path::to_owned);
+        let client_dir = self.client.parent().map(Path::to_owned);
         let path = env::var_os("PATH").unwrap_or_default();
-        let path = env::join_paths(beside.into_iter().chain(env::split_paths(&path)));
+        let path = env::join_paths(client_dir.into_iter().chain(env::split_paths(&path)));
         let mut command = Command::new(&self.client);
         command
             .env("PATH", path.unwrap_or_default())

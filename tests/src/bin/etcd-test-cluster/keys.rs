@@ -149,9 +149,9 @@ impl Keys {
         operation: impl FnOnce() -> Result<()>,
     ) -> Result<Duration> {
         std::thread::scope(|scope| {
-            let (running, stop) = mpsc::channel::<()>();
+            let (stop_sender, stop) = mpsc::channel::<()>();
             let writer = scope.spawn(move || {
-                let (mut last, mut gap, before) =
+                let (mut last_ack, mut longest_gap, acknowledged_before) =
                     (Instant::now(), Duration::ZERO, self.acknowledged.len());
                 while stop.recv_timeout(WRITE_INTERVAL) == Err(RecvTimeoutError::Timeout)
                 {
@@ -162,18 +162,19 @@ impl Keys {
                         .is_ok()
                     {
                         self.acknowledged.insert(key);
-                        gap = gap
-                            .max(std::mem::replace(&mut last, Instant::now()).elapsed());
+                        longest_gap = longest_gap.max(
+                            std::mem::replace(&mut last_ack, Instant::now()).elapsed(),
+                        );
                     }
                 }
                 ensure!(
-                    self.acknowledged.len() > before,
+                    self.acknowledged.len() > acknowledged_before,
                     "no write was acknowledged"
                 );
-                Ok(gap.max(last.elapsed()))
+                Ok(longest_gap.max(last_ack.elapsed()))
             });
             let result = operation();
-            drop(running);
+            drop(stop_sender);
             result.and(
                 writer
                     .join()

@@ -55,14 +55,14 @@ fn main() -> Result<()> {
          Then it removes its keys, backups and extra members."
     );
     let mut run = Run::prepare(cli, &status).context("nothing was changed")?;
-    let Some(confirmed) = std::env::args().nth(1) else {
+    let Some(confirmed_name) = std::env::args().nth(1) else {
         eprintln!(
             "The service is empty, and nothing was changed. To start, add CONFIRM={service}"
         );
         return Ok(());
     };
     ensure!(
-        confirmed == *service,
+        confirmed_name == *service,
         "nothing was changed, since the service has another name. It needs CONFIRM={service}"
     );
 
@@ -78,13 +78,13 @@ fn main() -> Result<()> {
         run.members
     );
     println!("{}", run.steps.table());
-    let cleaned = run.clean_up(cli).context(
+    let cleanup_result = run.clean_up(cli).context(
         "the cleanup is incomplete: check `describe`, `backup list` and the keys",
     );
-    if let (Err(_), Err(error)) = (&result, &cleaned) {
+    if let (Err(_), Err(error)) = (&result, &cleanup_result) {
         eprintln!("Error: {error:#}");
     }
-    result.and(cleaned)?;
+    result.and(cleanup_result)?;
     println!("\nThe test has passed, and its keys and backups are removed.");
     Ok(())
 }
@@ -173,7 +173,7 @@ impl Run {
                 .skip("Growth to five", "needs three members and two spare agents");
             members
         };
-        let saved = self.steps.keys.acknowledged.clone();
+        let keys_in_backup = self.steps.keys.acknowledged.clone();
         self.steps.step("Backup and verification", || {
             cli.operate("backup create --verify").map(drop)
         })?;
@@ -188,7 +188,7 @@ impl Run {
             || cli.restore(members, &backup.id),
             |keys| {
                 // A restore is expected to discard the writes after the backup.
-                keys.acknowledged = saved;
+                keys.acknowledged = keys_in_backup;
                 keys.validate()
             },
         )

@@ -49,15 +49,15 @@ pub(crate) fn run(options_file: Option<&str>) -> Result<()> {
     );
     let dcos = Arc::new(Dcos::from_environment()?);
     let name = format!("etcd-test-{:08x}", fastrand::u32(..));
-    let in_folder = format!("etcd-test/{name}");
+    let name_in_folder = format!("etcd-test/{name}");
     eprintln!(
-        "This test installs the services {name} and {in_folder}, and uninstalls them.\n\
+        "This test installs the services {name} and {name_in_folder}, and uninstalls them.\n\
          If you interrupt it, run: dcos package uninstall etcd --app-id=/NAME"
     );
     with_service(&dcos, &name, &options, 3, |service, steps| {
         service.operate(steps, &options)
     })?;
-    with_service(&dcos, &in_folder, &options, 1, |service, steps| {
+    with_service(&dcos, &name_in_folder, &options, 1, |service, steps| {
         let update = "update start --set backup.keep_last=9 --wait";
         steps.step("Update in a folder", || {
             service.cli.operate(update).map(drop)
@@ -86,23 +86,23 @@ fn with_service(
     );
     let started = Instant::now();
     let mut steps = None;
-    let tested = service.install(options, members).and_then(|()| {
+    let test_result = service.install(options, members).and_then(|()| {
         let steps = steps.insert(Steps::new(Keys::connect(&service.cli)?));
         steps.record("Installation", started, &Ok(()));
         test(&service, steps)
     });
     let started = Instant::now();
-    let uninstalled = service
+    let uninstall_result = service
         .uninstall()
         .with_context(|| format!("{name} is not uninstalled"));
     if let Some(steps) = &mut steps {
-        steps.record("Uninstall", started, &uninstalled);
+        steps.record("Uninstall", started, &uninstall_result);
         println!("{name}\n\n{}\n", steps.table());
     }
-    if let (Err(_), Err(error)) = (&tested, &uninstalled) {
+    if let (Err(_), Err(error)) = (&test_result, &uninstall_result) {
         eprintln!("Error: {error:#}");
     }
-    tested.and(uninstalled)
+    test_result.and(uninstall_result)
 }
 
 impl Installation {
@@ -151,9 +151,9 @@ impl Installation {
                 .operate_with(&file, &format!("update start --options FILE{flags}"))?;
         }
         let target: Value = self.dcos.get(&self.path("configurations/target/options"))?;
-        let in_force = &target["options"];
+        let target_options = &target["options"];
         ensure!(
-            merged(in_force.clone(), &merged(first, &second)) == *in_force,
+            merged(target_options.clone(), &merged(first, &second)) == *target_options,
             "the updates are complete, but the scheduler has other options"
         );
         let after = task_ids(&self.cli.wait_until_healthy(3)?);
@@ -201,7 +201,7 @@ impl Installation {
     /// scheduler's sandbox, so the scheduler that the update starts has to fetch the backup from
     /// its predecessor's sandbox.
     fn back_up_and_restore(&self, steps: &mut Steps, members: usize) -> Result<()> {
-        let (saved, file) = (
+        let (keys_in_backup, file) = (
             steps.keys.acknowledged.clone(),
             self.dcos.file("backup.tar.gz"),
         );
@@ -238,7 +238,7 @@ impl Installation {
         };
         steps.step_then("Restore", restore, |keys| {
             // A restore is expected to discard the writes after the backup.
-            keys.acknowledged = saved;
+            keys.acknowledged = keys_in_backup;
             keys.validate()
         })
     }

@@ -19,6 +19,7 @@ impl Steps {
         }
     }
 
+    /// Runs `operation` while the client writes, and checks that no acknowledged write is lost.
     pub(crate) fn step(
         &mut self,
         name: &str,
@@ -27,6 +28,8 @@ impl Steps {
         self.step_then(name, operation, Keys::validate)
     }
 
+    /// Runs `operation` while the client writes, then runs `check`, and adds the result to the
+    /// table.
     pub(crate) fn step_then(
         &mut self,
         name: &str,

@@ -46,7 +46,7 @@ fn example<'a>(route: &Route, argument: &str, operation: &'a str) -> &'a str {
 
 pub(super) async fn read_all(service: &Service, has_tls: bool) {
     // Skip an endless stream, and the paths that need an object that this service does not have.
-    let left_out = [
+    let skipped_paths = [
         "/page/news",
         "/artifacts/",
         "/v1/state/properties/",
@@ -57,9 +57,11 @@ pub(super) async fn read_all(service: &Service, has_tls: bool) {
     let operation = operations[0]["id"].as_str().unwrap();
     for request in catalog::all() {
         let route = &request.route;
-        let is_left_out = left_out.iter().any(|path| route.path.starts_with(path))
+        let is_skipped = skipped_paths
+            .iter()
+            .any(|path| route.path.starts_with(path))
             || !has_tls && route.path.starts_with("/v1/tls/");
-        if route.method != Method::Get || is_left_out {
+        if route.method != Method::Get || is_skipped {
             continue;
         }
         let (mut path, mut query) = (route.path.to_owned(), String::new());

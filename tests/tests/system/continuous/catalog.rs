@@ -25,18 +25,22 @@ impl ContinuousBackupSite {
     async fn rebuild(self) -> ContinuousBackupSite {
         let mut service = self.lose_all_but_the_store().await;
         service.set_option("backup", "restore_from", json!("latest"));
-        let new = ContinuousBackupSite::on(service, 1).await;
+        let rebuilt = ContinuousBackupSite::on(service, 1).await;
         let manual = include_str!("../../../../docs/recovery/scheduler-loss.md");
         let (_, section) = manual.split_once("## Rebuild from a backup").unwrap();
         for command in section
             .lines()
             .filter_map(|line| line.trim().strip_prefix("dcos-etcd "))
         {
-            let asks = command.contains("--release");
-            new.run_cli(&format!("{command}{}", if asks { " --yes" } else { "" }))
+            let needs_confirmation = command.contains("--release");
+            rebuilt
+                .run_cli(&format!(
+                    "{command}{}",
+                    if needs_confirmation { " --yes" } else { "" }
+                ))
                 .await;
         }
-        new
+        rebuilt
     }
 
     /// Loses everything but the backup store and installs an empty cluster. Once the empty cluster
@@ -57,12 +61,12 @@ impl ContinuousBackupSite {
             .unwrap()
     }
 
-    /// Returns the command in the status warnings that starts with `words`.
-    async fn advised_command(&self, words: &str) -> String {
+    /// Returns the command in the status warnings that starts with `prefix`.
+    async fn advised_command(&self, prefix: &str) -> String {
         let warnings = self.service.status().await.unwrap().warnings.join(" ");
         warnings
             .split('`')
-            .find(|part| part.starts_with(words))
+            .find(|part| part.starts_with(prefix))
             .expect(&warnings)
             .to_owned()
     }

@@ -96,76 +96,64 @@ impl ContinuousBackupSite {
 #[tokio::test]
 async fn leases_keep_their_ttls_and_a_missing_one_is_reported() {
     const LEASES: usize = 6_000;
-    let mut recorded = ContinuousBackupSite::with_members(1).await;
-    recorded.service.kill_scheduler().unwrap();
-    let last = recorded.put_leased(LEASES).await;
-    recorded.restart_scheduler().await;
-    recorded.wait_until_stored(last).await;
-    assert!(recorded.ttls_at(last).await == [DAY_SECONDS; LEASES]);
+    let mut site = ContinuousBackupSite::with_members(1).await;
+    site.service.kill_scheduler().unwrap();
+    let last = site.put_leased(LEASES).await;
+    site.restart_scheduler().await;
+    site.wait_until_stored(last).await;
+    assert!(site.ttls_at(last).await == [DAY_SECONDS; LEASES]);
 
-    recorded.service.kill_scheduler().unwrap();
-    recorded.drop_recorded_ttls().await;
-    recorded.restart_scheduler().await;
-    let preview = recorded
+    site.service.kill_scheduler().unwrap();
+    site.drop_recorded_ttls().await;
+    site.restart_scheduler().await;
+    let preview = site
         .run_cli(&format!("restore --revision {last} --dry-run"))
         .await;
     assert!(preview.contains("no recorded TTL (6000)"), "{preview}");
     refused(
-        &recorded.operator,
+        &site.operator,
         "backup verify latest",
         "TTLs of 6000 leases",
     )
     .await;
-    recorded.service.kill_scheduler().unwrap();
-    recorded.restart_scheduler().await;
-    assert!(
-        recorded
-            .run_cli("status")
-            .await
-            .contains("TTLs of 6000 leases")
-    );
+    site.service.kill_scheduler().unwrap();
+    site.restart_scheduler().await;
+    assert!(site.run_cli("status").await.contains("TTLs of 6000 leases"));
 }
 
 #[tokio::test]
 async fn a_backlog_comes_from_a_full_backup_and_a_mass_delete_is_requested_once() {
-    let mut recorded = ContinuousBackupSite::with_members(1).await;
-    recorded.service.kill_scheduler().unwrap();
-    let leased = recorded.put_leased(3).await;
+    let mut site = ContinuousBackupSite::with_members(1).await;
+    site.service.kill_scheduler().unwrap();
+    let leased = site.put_leased(3).await;
     // Build a backlog of 20 MB. That exceeds the catch-up budget, which is 16 MB for a member with
     // 256 MB of memory.
     let mut last = 0;
     for number in 0..400 {
-        last = recorded.put(&format!("long/{number:050000}"), "").await;
+        last = site.put(&format!("long/{number:050000}"), "").await;
     }
-    recorded.restart_scheduler().await;
-    recorded.wait_until_gapless(last).await;
-    assert_eq!(
-        recorded.count_in_log("may take 16 MB of a member's memory"),
-        1
-    );
-    assert_eq!(recorded.ttls_at(leased).await, [DAY_SECONDS; 3]);
+    site.restart_scheduler().await;
+    site.wait_until_gapless(last).await;
+    assert_eq!(site.count_in_log("may take 16 MB of a member's memory"), 1);
+    assert_eq!(site.ttls_at(leased).await, [DAY_SECONDS; 3]);
 
     // The database is larger than the catch-up budget, but etcd's counters show that this small
     // backlog is not, so no second gap arises.
-    recorded.service.kill_scheduler().unwrap();
-    let missed = recorded.put("key", "missed").await;
-    recorded.restart_scheduler().await;
-    recorded.wait_until_stored(missed).await;
-    assert_eq!(recorded.count_in_log("has a gap"), 1);
+    site.service.kill_scheduler().unwrap();
+    let missed = site.put("key", "missed").await;
+    site.restart_scheduler().await;
+    site.wait_until_stored(missed).await;
+    assert_eq!(site.count_in_log("has a gap"), 1);
 
     let all = || Some(DeleteOptions::new().with_prefix());
-    retry_until_ok(async || recorded.client.kv_client().delete("long/", all()).await)
-        .await;
-    recorded.wait_until_stored(missed + 1).await;
-    recorded.service.kill_scheduler().unwrap();
-    recorded.restart_scheduler().await;
-    recorded
-        .wait_until_stored(recorded.put("key", "later").await)
-        .await;
-    assert_eq!(recorded.count_in_log("too large for a watch"), 1);
+    retry_until_ok(async || site.client.kv_client().delete("long/", all()).await).await;
+    site.wait_until_stored(missed + 1).await;
+    site.service.kill_scheduler().unwrap();
+    site.restart_scheduler().await;
+    site.wait_until_stored(site.put("key", "later").await).await;
+    assert_eq!(site.count_in_log("too large for a watch"), 1);
     assert_eq!(
-        recorded
-            .run_cli(&format!("backup get key --revision {missed}"))
+        site.run_cli(&format!("backup get key --revision {missed}"))
             .await,
         "missed"
     );

@@ -49,6 +49,7 @@ pub(super) enum Fault {
     CertificateOfAnotherHost,
     HostIsFrozen,
     AgentPortIsClosed,
+    /// The scheduler's connections to one member are redirected to another member.
     ConnectionIsMisled,
 }
 
@@ -232,16 +233,16 @@ impl Fault {
 
     /// Injects the fault, and returns the agents whose members it may keep from serving.
     pub(super) async fn inject(self, site: &mut Site) -> Vec<usize> {
-        let (victim, everyone) = (site.agents[1], 0..site.addresses.len());
+        let (victim, all_agents) = (site.agents[1], 0..site.addresses.len());
         let status = site.service.status().await.unwrap();
         let member_id = |name| pod(&status, name).unwrap().member_id.clone().unwrap();
         match self {
             Fault::PeerTrafficStops => {
-                everyone.for_each(|agent| site.add_input_rule(agent, DROP_PEER_TRAFFIC))
+                all_agents.for_each(|agent| site.add_input_rule(agent, DROP_PEER_TRAFFIC))
             }
             Fault::RackIsLost => {
                 site.service.cluster.master().kill(Signal::STOP).unwrap();
-                for agent in everyone.filter(|agent| *agent != site.agents[0]) {
+                for agent in all_agents.filter(|agent| *agent != site.agents[0]) {
                     site.service.cluster.agents()[agent].host_reboot().unwrap();
                 }
             }
@@ -296,7 +297,7 @@ impl Fault {
                 // Write more than the 5,000 entries that the leader retains for slow followers, so
                 // that the learner needs a snapshot.
                 write(&status, 5_500, 10).await;
-                let spare = everyone
+                let spare = all_agents
                     .into_iter()
                     .find(|agent| !site.agents.contains(agent))
                     .unwrap();
@@ -322,7 +323,7 @@ impl Fault {
             Fault::SchedulerIsCutOff => {
                 let scheduler = site.service.cluster.scheduler_address(0);
                 let rule = format!("ip saddr {} tcp dport 2379 drop", scheduler.ip());
-                everyone.for_each(|agent| site.add_input_rule(agent, &rule));
+                all_agents.for_each(|agent| site.add_input_rule(agent, &rule));
             }
             Fault::ClientPortRejects => {
                 site.add_input_rule(
@@ -469,9 +470,9 @@ async fn write(status: &ServiceStatus, times: usize, bytes: usize) {
         let mut client = client.clone();
         async move { drop(client.put("filler", vec![b'x'; bytes], None).await) }
     };
-    let at_once = if bytes > 1000 { 1 } else { 50 };
+    let concurrency = if bytes > 1000 { 1 } else { 50 };
     stream::iter(0..times)
-        .for_each_concurrent(at_once, put)
+        .for_each_concurrent(concurrency, put)
         .await;
 }
 
