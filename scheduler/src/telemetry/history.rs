@@ -1,5 +1,6 @@
 //! Samples of the service's health and load over the last day, for the web UI's plots. They are
-//! kept in a bounded buffer in memory, and the module `persisted_history` persists them for the next scheduler.
+//! kept in a bounded buffer in memory, and the module `persisted_history` persists them for the
+//! next scheduler.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -33,7 +34,8 @@ const SLOW_FSYNC_SECONDS: f64 = 0.1;
 /// An idle member has too few writes for a meaningful mean.
 const MIN_TOTAL_FSYNC_SECONDS: f64 = 1.0;
 
-/// The service's health and load at one point in time. Samples are persisted by the module `persisted_history`.
+/// The service's health and load at one point in time. Samples are persisted by the module
+/// `persisted_history`.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Sample {
     pub(crate) at: Timestamp,

@@ -169,7 +169,8 @@ pub(crate) fn refused(message: &str, response: Response) -> Response {
     error_page_at(&Location::default(), message, response)
 }
 
-/// Replaces the body of `response` with an error page, or with the sign-in form if its status is 401.
+/// Replaces the body of `response` with an error page, or with the sign-in form if its status is
+/// 401.
 pub(crate) fn error_page_at(
     location: &Location,
     message: &str,
