@@ -134,12 +134,12 @@ async fn one_scheduler_is_active_and_one_stands_by_after_each_fault() {
     zookeeper.start_again().await.unwrap();
     wait_for_active_scheduler(&mut schedulers, PATIENCE).await;
 
-    let is_open = || {
+    let is_state_unprotected = || {
         shell
             .run("dcos-etcd doctor --json || [ $? = 1 ]")
             .contains("open_state")
     };
-    assert!(is_open());
+    assert!(is_state_unprotected());
     for scheduler in &mut schedulers {
         scheduler.kill_scheduler().unwrap();
         scheduler.set_option(
@@ -150,14 +150,17 @@ async fn one_scheduler_is_active_and_one_stands_by_after_each_fault() {
         scheduler.start_scheduler(None).unwrap();
     }
     let active = wait_for_active_scheduler(&mut schedulers, PATIENCE).await;
-    assert!(!is_open());
+    assert!(!is_state_unprotected());
     assert_eq!(task_ids(&shell.healthy(1)), tasks);
-    let stranger = &mut schedulers[1 - active];
-    stranger.kill_scheduler().unwrap();
-    stranger.remove_option("scheduler", "zookeeper_credentials");
-    stranger.start_scheduler(None).unwrap();
+    let without_credentials = &mut schedulers[1 - active];
+    without_credentials.kill_scheduler().unwrap();
+    without_credentials.remove_option("scheduler", "zookeeper_credentials");
+    without_credentials.start_scheduler(None).unwrap();
     shell.wait_for(
-        &format!("dcos-etcd status --url {} 2>&1", stranger.address()),
+        &format!(
+            "dcos-etcd status --url {} 2>&1",
+            without_credentials.address()
+        ),
         |text| text.contains("not authorized"),
     );
 }
@@ -173,7 +176,7 @@ async fn a_silent_zookeeper_follower_does_not_trip_the_fence() {
     service.set_option("node", "count", json!(1));
     service.set_option("scheduler", "zookeeper", json!(zookeeper.place()));
     service.set_option("scheduler", "standby", json!(true));
-    let mut silences = 0;
+    let mut silent_servers = 0;
     // The scheduler's ZooKeeper client picks a server at random, and stays there if it is the
     // leader. Restart the scheduler until it has met three silent servers.
     for start in 0..20 {
@@ -182,11 +185,11 @@ async fn a_silent_zookeeper_follower_does_not_trip_the_fence() {
         service.wait_until_healthy().await.unwrap();
         for follower in zookeeper.followers() {
             service.signal(follower, Signal::STOP).unwrap();
-            let since = std::time::Instant::now();
-            let mut count = 10;
-            while since.elapsed().as_secs() < 12 {
-                count += 1;
-                let change = json!({"backup": {"keep_last": count}}).to_string();
+            let suspended_at = std::time::Instant::now();
+            let mut keep_last = 10;
+            while suspended_at.elapsed().as_secs() < 12 {
+                keep_last += 1;
+                let change = json!({"backup": {"keep_last": keep_last}}).to_string();
                 let answer = service
                     .put("/v1/configurations/target", None, &change)
                     .await
@@ -196,7 +199,10 @@ async fn a_silent_zookeeper_follower_does_not_trip_the_fence() {
             }
             service.signal(follower, Signal::CONT).unwrap();
             while zookeeper.followers().len() < 2 {
-                assert!(since.elapsed() < PATIENCE, "the follower does not return");
+                assert!(
+                    suspended_at.elapsed() < PATIENCE,
+                    "the follower does not return"
+                );
                 tokio::time::sleep(etcd_tests::scheduler::LOOK_AGAIN).await;
             }
         }
@@ -206,10 +212,10 @@ async fn a_silent_zookeeper_follower_does_not_trip_the_fence() {
                 && !log.contains("standing by again"),
             "{log}"
         );
-        silences += log
+        silent_servers += log
             .matches("enter state Disconnected due to no response")
             .count();
-        if silences >= 3 {
+        if silent_servers >= 3 {
             return;
         }
         service
@@ -217,14 +223,14 @@ async fn a_silent_zookeeper_follower_does_not_trip_the_fence() {
             .unwrap();
         service.wait_until_scheduler_ends().await.unwrap();
     }
-    panic!("the scheduler met only {silences} silent servers");
+    panic!("the scheduler met only {silent_servers} silent servers");
 }
 
 #[tokio::test]
 async fn a_slow_zookeeper_is_usable() {
-    let commit = std::time::Duration::from_millis(1800);
+    let commit_delay = std::time::Duration::from_millis(1800);
     let mut service = Service::on_agents(1).await.unwrap();
-    let zookeeper = ZooKeeper::with_slow_disk(commit, service.root())
+    let zookeeper = ZooKeeper::with_slow_disk(commit_delay, service.root())
         .await
         .unwrap();
     service.set_option("node", "count", json!(1));
@@ -237,7 +243,7 @@ async fn a_slow_zookeeper_is_usable() {
     fs::write(service.root().join("slow"), "").unwrap();
     let started = std::time::Instant::now();
     shell.run("dcos-etcd pod restart etcd-0");
-    assert!(started.elapsed() >= commit, "ZooKeeper is not slow");
+    assert!(started.elapsed() >= commit_delay, "ZooKeeper is not slow");
     service
         .wait_for("the member has restarted", |status| {
             task_ids(status) != task_ids(&before)

@@ -11,13 +11,16 @@ use rustix::process::Signal;
 
 use crate::shell::Shell;
 
-pub(crate) async fn wait_for_advice(service: &mut Service, words: &str) -> ServiceStatus {
+pub(crate) async fn wait_for_advice(
+    service: &mut Service,
+    expected: &str,
+) -> ServiceStatus {
     let advises = |status: &ServiceStatus| {
         status
             .next_step()
-            .is_some_and(|step| step.advice.contains(words))
+            .is_some_and(|step| step.advice.contains(expected))
     };
-    service.wait_for(words, advises).await.unwrap()
+    service.wait_for(expected, advises).await.unwrap()
 }
 
 fn move_entries(from: &Path, to: &Path) {

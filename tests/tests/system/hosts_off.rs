@@ -71,11 +71,11 @@ impl Site {
     }
 }
 
-fn from_manual(beginning: &str) -> &'static str {
+fn from_manual(prefix: &str) -> &'static str {
     MANUAL
         .lines()
         .map(str::trim)
-        .find(|line| line.starts_with(beginning))
+        .find(|line| line.starts_with(prefix))
         .unwrap()
 }
 
@@ -110,10 +110,10 @@ async fn hosts_that_are_lost_with_the_state_can_be_given_up() {
     site.set_power(&["etcd-1", "etcd-2"], false);
     site.wait_for_conditions(Code::AgentUnreachable, 2).await;
     lose_state(&mut site.service);
-    let advised = "dcos-etcd status --json | grep -o 'agent gone [^`]\\+' | sort -u";
+    let grep_advice = "dcos-etcd status --json | grep -o 'agent gone [^`]\\+' | sort -u";
     site.shell
-        .wait_for(advised, |commands| commands.lines().count() == 2);
-    for command in site.shell.run(advised).lines() {
+        .wait_for(grep_advice, |commands| commands.lines().count() == 2);
+    for command in site.shell.run(grep_advice).lines() {
         site.shell.run(&format!("dcos-etcd {command} --yes"));
     }
     site.shell

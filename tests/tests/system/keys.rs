@@ -65,22 +65,28 @@ async fn all(client: &Client, prefix: &str) -> BTreeMap<String, (String, i64)> {
     pairs.collect()
 }
 
-pub(crate) async fn json<T: DeserializeOwned>(operator: &CommandLine, words: &str) -> T {
-    let text = operator.succeed(&format!("{words} --json")).await.unwrap();
+pub(crate) async fn json<T: DeserializeOwned>(
+    operator: &CommandLine,
+    command: &str,
+) -> T {
+    let text = operator
+        .succeed(&format!("{command} --json"))
+        .await
+        .unwrap();
     serde_json::from_str(&text).unwrap()
 }
 
-pub(crate) async fn refused(operator: &CommandLine, words: &str, expected: &str) {
-    let ended = operator.run(words).await.unwrap();
+pub(crate) async fn refused(operator: &CommandLine, command: &str, expected: &str) {
+    let output = operator.run(command).await.unwrap();
     assert!(
-        ended.code != 0 && ended.error.contains(expected),
-        "{ended:?}"
+        output.code != 0 && output.error.contains(expected),
+        "{output:?}"
     );
 }
 
-fn named(keys: &Tally, why: KeyRemark) -> BTreeSet<String> {
-    let of_it = keys.named.iter().filter(|it| it.why == why);
-    of_it.flat_map(|it| it.keys.clone()).collect()
+fn named(keys: &Tally, remark: KeyRemark) -> BTreeSet<String> {
+    let groups = keys.named.iter().filter(|it| it.why == remark);
+    groups.flat_map(|it| it.keys.clone()).collect()
 }
 
 /// Deploys three members, writes `KEYS` keys, and takes a backup of them.
@@ -110,9 +116,9 @@ async fn deleted_keys_come_back_beside_other_clients_and_through_crashes() {
     members_are_killed(&mut service, &client, &operator).await;
 }
 
-/// Writes new keys and some of the deleted ones until `stops` is set. Returns all keys that it has
-/// written.
-async fn write(client: Client, stops: &AtomicBool) -> BTreeSet<String> {
+/// Writes new keys and some of the deleted ones until `should_stop` is set. Returns all keys that
+/// it has written.
+async fn write(client: Client, should_stop: &AtomicBool) -> BTreeSet<String> {
     let (mut written, started) = (BTreeSet::new(), Instant::now());
     for number in 0.. {
         assert!(started.elapsed() < 2 * PATIENCE, "the restore does not end");
@@ -122,7 +128,7 @@ async fn write(client: Client, stops: &AtomicBool) -> BTreeSet<String> {
             put(&client, &key, "theirs").await;
             written.insert(key);
         }
-        if stops.load(Ordering::Relaxed) {
+        if should_stop.load(Ordering::Relaxed) {
             break;
         }
         sleep(Duration::from_millis(10)).await;
@@ -140,14 +146,15 @@ async fn restore_while_client_writes(client: &Client, operator: &CommandLine) {
     assert!(all(client, "/app/").await.is_empty());
 
     put(client, &key(1), "theirs").await;
-    let stops = Arc::new(AtomicBool::new(false));
+    let should_stop = Arc::new(AtomicBool::new(false));
     let restoring = async {
         let command = format!("{command} --revision {} --yes", preview.order.revision);
         let restore: PartialRestore = json(operator, &command).await;
-        stops.store(true, Ordering::Relaxed);
+        should_stop.store(true, Ordering::Relaxed);
         restore
     };
-    let (restore, mut written) = tokio::join!(restoring, write(client.clone(), &stops));
+    let (restore, mut written) =
+        tokio::join!(restoring, write(client.clone(), &should_stop));
     written.insert(key(1));
 
     let (now, named) = (
@@ -197,22 +204,22 @@ async fn start_restore_until_first_key(client: &Client, operator: &CommandLine) 
 }
 
 /// Waits for the restore command to succeed, and asserts that it has written each key exactly once,
-/// except for the keys in `theirs`, which another client has changed. Returns the keys that the
-/// restore has skipped as changed.
+/// except for the keys in `other_clients_keys`, which another client has changed. Returns the keys
+/// that the restore has skipped as changed.
 async fn assert_restore_completes(
     command: Child,
     client: &Client,
-    theirs: &[String],
+    other_clients_keys: &[String],
 ) -> BTreeSet<String> {
-    let ended = timeout(PATIENCE, command.wait_with_output()).await;
-    let ended = ended.expect("the restore does not end").unwrap();
-    assert!(ended.status.success(), "{ended:?}");
-    let restore: PartialRestore = serde_json::from_slice(&ended.stdout).unwrap();
-    let now = all(client, "/app/").await;
-    for number in (0..KEYS).filter(|it| !theirs.contains(&key(*it))) {
-        assert_eq!(now[&key(number)], (format!("old-{number}"), 1));
+    let output = timeout(PATIENCE, command.wait_with_output()).await;
+    let output = output.expect("the restore does not end").unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let restore: PartialRestore = serde_json::from_slice(&output.stdout).unwrap();
+    let current = all(client, "/app/").await;
+    for number in (0..KEYS).filter(|it| !other_clients_keys.contains(&key(*it))) {
+        assert_eq!(current[&key(number)], (format!("old-{number}"), 1));
     }
-    assert_eq!(restore.keys.added as usize, KEYS - theirs.len());
+    assert_eq!(restore.keys.added as usize, KEYS - other_clients_keys.len());
     named(&restore.keys, KeyRemark::Changed)
 }
 
@@ -231,10 +238,10 @@ async fn the_scheduler_is_killed(
         let was_in_time = all(client, "/app/").await.len() < KEYS / 2;
         // Change two keys that the restore has already written, and one that it has not reached
         // yet.
-        let theirs = [0, 1, KEYS - 1].map(key);
-        put(client, &theirs[0], "theirs").await;
-        delete(client, &theirs[1]).await;
-        put(client, &theirs[2], "theirs").await;
+        let other_clients_keys = [0, 1, KEYS - 1].map(key);
+        put(client, &other_clients_keys[0], "theirs").await;
+        delete(client, &other_clients_keys[1]).await;
+        put(client, &other_clients_keys[2], "theirs").await;
         service.start_scheduler(None).unwrap();
         if !was_in_time {
             command.wait_with_output().await.unwrap();
@@ -242,11 +249,11 @@ async fn the_scheduler_is_killed(
             continue;
         }
         assert_eq!(
-            assert_restore_completes(command, client, &theirs).await,
-            theirs.clone().into()
+            assert_restore_completes(command, client, &other_clients_keys).await,
+            other_clients_keys.clone().into()
         );
         let now = all(client, "/app/").await;
-        let values = theirs.map(|key| now.get(&key).map(|it| it.0.as_str()));
+        let values = other_clients_keys.map(|key| now.get(&key).map(|it| it.0.as_str()));
         assert_eq!(values, [Some("theirs"), None, Some("theirs")]);
         return;
     }
@@ -267,11 +274,11 @@ async fn members_are_killed(
             let agent = service.agent_of(&status, &pod.name).unwrap();
             followers.push(service.process_on("etcd", agent).unwrap());
         }
-        let tries = |service: &Service| {
+        let count_retries = |service: &Service| {
             let log = std::fs::read_to_string(service.scheduler_log()).unwrap();
             log.matches("the partial restore is tried again").count()
         };
-        let before = tries(service);
+        let before = count_retries(service);
         let command = start_restore_until_first_key(client, operator).await;
         for pid in followers {
             service.signal(pid, Signal::KILL).unwrap();
@@ -280,7 +287,7 @@ async fn members_are_killed(
             assert_restore_completes(command, client, &[]).await,
             [].into()
         );
-        if tries(service) > before {
+        if count_retries(service) > before {
             return;
         }
     }
@@ -445,12 +452,13 @@ async fn restore_prefix_and_undo(client: &Client, operator: &CommandLine, lease:
         restore
     );
 
-    let saved = restore.saved_as.unwrap();
-    let back =
-        format!("restore {saved} --prefix /app/ --delete-new --overwrite-leased --yes");
-    operator.succeed(&back).await.unwrap();
+    let safety_backup = restore.saved_as.unwrap();
+    let undo_command = format!(
+        "restore {safety_backup} --prefix /app/ --delete-new --overwrite-leased --yes"
+    );
+    operator.succeed(&undo_command).await.unwrap();
     assert_eq!(values().await, before);
-    let again = operator.succeed(&back).await.unwrap();
+    let again = operator.succeed(&undo_command).await.unwrap();
     assert!(again.ends_with("Nothing was changed.\n"), "{again}");
     assert_eq!(
         json::<BackupList>(operator, "backup list")

@@ -67,9 +67,10 @@ async fn one_host_is_lost_with_it() {
     lose_framework_and_store(&mut service, &before, &hosts(&before)[1..2]).await;
     service.cluster.add_agent().unwrap();
     service.start_scheduler(None).unwrap();
-    let three = |status: &ServiceStatus| is_healthy(status) && status.pods.len() == 3;
+    let has_three_healthy_members =
+        |status: &ServiceStatus| is_healthy(status) && status.pods.len() == 3;
     let after = service
-        .wait_for("three members serve", three)
+        .wait_for("three members serve", has_three_healthy_members)
         .await
         .unwrap();
     assert_eq!(after.cluster.cluster_id, before.cluster.cluster_id);
@@ -105,18 +106,21 @@ async fn most_hosts_are_lost_with_it() {
     };
     let what = "the status names the command";
     service.wait_for(what, is_reported).await.unwrap();
-    let freed = operator.run("debug reservations --release --yes").await;
-    let freed = freed.unwrap();
-    assert!(freed.out.contains(hosts(&before)[0]), "{freed:?}");
+    let release_output = operator.run("debug reservations --release --yes").await;
+    let release_output = release_output.unwrap();
+    assert!(
+        release_output.out.contains(hosts(&before)[0]),
+        "{release_output:?}"
+    );
     let new = service.wait_until_healthy().await.unwrap();
     assert_ne!(new.cluster.cluster_id, before.cluster.cluster_id);
     operator.succeed("backup list").await.unwrap();
     operator.succeed("restore latest --yes").await.unwrap();
-    let is_back = |status: &ServiceStatus| {
+    let is_restored = |status: &ServiceStatus| {
         is_healthy(status) && status.cluster.cluster_id != new.cluster.cluster_id
     };
     let what = "the backup is restored";
-    let after = service.wait_for(what, is_back).await.unwrap();
+    let after = service.wait_for(what, is_restored).await.unwrap();
     let value = etcd::get(&after, "before").await.unwrap();
     assert_eq!(value.as_deref(), Some("the loss"));
 }
@@ -189,9 +193,12 @@ async fn the_last_member_is_stopped_as_the_status_says() {
         .split('`')
         .find(|it| it.starts_with("curl "));
     let master = service.cluster.master_address().to_string();
-    let typed = command.unwrap().replace("MASTER:5050", &master);
-    let done = Command::new("sh").args(["-c", &typed]).output().unwrap();
-    assert!(done.status.success(), "{typed}: {done:?}");
+    let teardown_command = command.unwrap().replace("MASTER:5050", &master);
+    let output = Command::new("sh")
+        .args(["-c", &teardown_command])
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{teardown_command}: {output:?}");
 
     let has_stopped = |status: &ServiceStatus| {
         let reason = reason(status);
@@ -200,9 +207,12 @@ async fn the_last_member_is_stopped_as_the_status_says() {
     let what = "only the volume is left";
     service.wait_for(what, has_stopped).await.unwrap();
     let operator = service.command_line().unwrap();
-    let freed = operator.run("debug reservations --release --yes").await;
-    let freed = freed.unwrap();
-    assert!(freed.out.contains(hosts(&before)[0]), "{freed:?}");
+    let release_output = operator.run("debug reservations --release --yes").await;
+    let release_output = release_output.unwrap();
+    assert!(
+        release_output.out.contains(hosts(&before)[0]),
+        "{release_output:?}"
+    );
     let after = service.wait_until_healthy().await.unwrap();
     assert_ne!(after.cluster.cluster_id, before.cluster.cluster_id);
 }
@@ -248,12 +258,12 @@ async fn the_volumes_of_a_scale_in_do_not_count_as_members() {
     etcd::put(&single, "key", "of one").await.unwrap();
     // The executor writes `guard.json` whenever it starts etcd, so the file's modification time
     // shows whether a removed member was started again.
-    let guards = ["etcd-1", "etcd-2"].map(|pod| {
+    let guard_files = ["etcd-1", "etcd-2"].map(|pod| {
         let agent = service.agent_of(&before, pod).unwrap();
         service.volume_on(agent).unwrap().join("guard.json")
     });
     let last_starts = || {
-        guards
+        guard_files
             .each_ref()
             .map(|guard| guard.metadata().unwrap().modified().unwrap())
     };

@@ -74,6 +74,8 @@ fn dcos_shows_the_question_and_live_rows(shell: &Shell) {
     );
 }
 
+/// Runs the manual's commands, and collects their output by the name of the code block it belongs
+/// in.
 struct Recording {
     shell: Shell,
     outputs: BTreeMap<&'static str, String>,
@@ -219,6 +221,7 @@ fn markdown_files(path: &Path) -> Vec<PathBuf> {
     }
 }
 
+/// Replaces the code block after each `<!-- output: NAME -->` line with `output(NAME)`.
 fn fill_blocks(page: &str, mut output: impl FnMut(&str) -> String) -> String {
     let (mut lines, mut filled) = (page.lines(), String::new());
     while let Some(line) = lines.next() {
@@ -256,17 +259,17 @@ fn runbooks_work_and_fit_a_terminal() {
         "dcos-etcd update start --set backup.store=file://{store} --set backup.continuous=true --wait"
     );
 
-    let lost = Machine::new("etcd-manual").unwrap();
-    lost.up(&["--no-install"]).unwrap();
+    let machine = Machine::new("etcd-manual").unwrap();
+    machine.up(&["--no-install"]).unwrap();
     let mut recording = Recording {
-        shell: Shell::new(&lost),
+        shell: Shell::new(&machine),
         outputs: BTreeMap::new(),
     };
     recording.quickstart();
     recording.shell.run(&enable_backups);
     recording.restores();
-    recording.quorum_loss(&lost);
-    lost.down(&["--clean"]).unwrap();
+    recording.quorum_loss(&machine);
+    machine.down(&["--clean"]).unwrap();
 
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut unused: BTreeSet<_> = recording.outputs.keys().copied().collect();
@@ -278,7 +281,7 @@ fn runbooks_work_and_fit_a_terminal() {
             unused.remove(name);
             recording.outputs[name]
                 .replace(store, "/mnt/backups")
-                .replace(lost.root().to_str().unwrap(), ".local")
+                .replace(machine.root().to_str().unwrap(), ".local")
         });
         if std::env::var_os("ETCD_PICTURES").is_some() {
             fs::write(path, filled).unwrap();

@@ -29,14 +29,14 @@ struct BrowserSession {
 impl BrowserSession {
     async fn open(address: &str) -> Self {
         let client = Client::builder().redirect(Policy::none()).build().unwrap();
-        let mut page = BrowserSession {
+        let mut session = BrowserSession {
             client,
             url: format!("http://{address}/page/"),
             cookie: String::new(),
             _event_stream: None,
         };
-        let signed_in = page.retry_until_answered(async || {
-            let request = page.client.post(format!("{}sign-in", page.url));
+        let signed_in = session.retry_until_answered(async || {
+            let request = session.client.post(format!("{}sign-in", session.url));
             let request = request
                 .header(header::ORIGIN, format!("http://{address}"))
                 .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
@@ -44,12 +44,12 @@ impl BrowserSession {
         });
         let signed_in = signed_in.await;
         let cookie = signed_in.headers()[header::SET_COOKIE].to_str().unwrap();
-        page.cookie = cookie.split(';').next().unwrap().to_owned();
-        let event_stream = page.ask("news").await;
-        page._event_stream = event_stream
+        session.cookie = cookie.split(';').next().unwrap().to_owned();
+        let event_stream = session.ask("news").await;
+        session._event_stream = event_stream
             .ok()
             .filter(|answer| answer.status().is_success());
-        page
+        session
     }
 
     async fn ask(&self, path: &str) -> reqwest::Result<Response> {
@@ -61,11 +61,11 @@ impl BrowserSession {
     /// IP address, and the scheduler closes their idle connections to make space for new ones.
     async fn retry_until_answered(
         &self,
-        ask: impl AsyncFn() -> reqwest::Result<Response>,
+        send: impl AsyncFn() -> reqwest::Result<Response>,
     ) -> Response {
         let started = Instant::now();
         loop {
-            match ask().await {
+            match send().await {
                 Ok(answer) => return answer,
                 Err(error) => assert!(started.elapsed() < PATIENCE, "{error:?}"),
             }
@@ -78,8 +78,9 @@ impl BrowserSession {
     async fn text(&self) -> String {
         let answer = self.retry_until_answered(async || self.ask("").await).await;
         let text = answer.text().await.unwrap();
-        let (now, _past) = text.split_once("aria-labelledby=\"history\"").unwrap();
-        now.to_owned()
+        let (current_state, _history) =
+            text.split_once("aria-labelledby=\"history\"").unwrap();
+        current_state.to_owned()
     }
 
     async fn wait_for(&self, sentence: &str) {
@@ -101,7 +102,7 @@ async fn open_pages_show_what_is_so_and_cost_little() {
     first.wait_for(HEALTHY).await;
     let scheduler = service.scheduler_pid().unwrap();
     let before = memory_kb(scheduler, "VmRSS:").unwrap();
-    let pages = join_all((0..BROWSERS).map(|_| BrowserSession::open(&address))).await;
+    let sessions = join_all((0..BROWSERS).map(|_| BrowserSession::open(&address))).await;
     for (command, sentence) in [
         (
             "pause",
@@ -126,7 +127,7 @@ async fn open_pages_show_what_is_so_and_cost_little() {
         };
         service.wait_for(command, is_done).await.unwrap();
         for _ in 0..3 {
-            for text in join_all(pages.iter().map(BrowserSession::text)).await {
+            for text in join_all(sessions.iter().map(BrowserSession::text)).await {
                 assert_eq!(text.contains(PAUSED), is_paused, "{command}: {text}");
             }
         }

@@ -43,16 +43,16 @@ async fn write(status: &ServiceStatus, load: &Load) {
     println!("{count} values of {size} bytes in {:?}", started.elapsed());
 }
 
-/// Runs 20 concurrent clients that write `each` values apiece, and returns the duration of the
-/// slowest write.
-async fn slowest_write(status: &ServiceStatus, each: u32) -> Duration {
+/// Runs 20 concurrent clients that write `writes_per_client` values apiece, and returns the
+/// duration of the slowest write.
+async fn slowest_write(status: &ServiceStatus, writes_per_client: u32) -> Duration {
     const CLIENTS: u32 = 20;
     let mut clients = JoinSet::new();
     for number in 0..CLIENTS {
         let mut client = etcd::client(status).await.unwrap();
         clients.spawn(async move {
             let mut slowest = Duration::ZERO;
-            for _ in 0..each {
+            for _ in 0..writes_per_client {
                 let begun = Instant::now();
                 let put = client.put(format!("load/{number}"), "x".repeat(1_000), None);
                 put.await.unwrap();
@@ -77,27 +77,32 @@ async fn service_with_memory(megabytes: u32) -> Service {
     service
 }
 
-/// Writes values of `value` bytes until the database has `up_to` bytes or is full. Small values are
-/// batched in transactions, because there are millions of them.
+/// Writes values of `value_bytes` bytes until the database has `target_bytes` bytes or is full.
+/// Small values are batched in transactions, because there are millions of them.
 ///
 /// Returns the peak memory of any etcd process in MB, without the page cache.
 async fn fill(
     service: &Service,
     status: &ServiceStatus,
-    value: usize,
-    up_to: i64,
+    value_bytes: usize,
+    target_bytes: i64,
 ) -> u64 {
     let mut client = etcd::client(status).await.unwrap();
-    let (mut written, mut most) = (Instant::now(), 0);
-    for number in 0..up_to {
-        let key = |part| format!("filling/{up_to}/{number:06}/{part:02}");
-        let put = |part| TxnOp::put(key(part), vec![b'x'; value], None);
-        let puts: Vec<TxnOp> = (0..100_000_usize.div_ceil(value)).map(put).collect();
+    let (mut last_write, mut peak_mb) = (Instant::now(), 0);
+    for number in 0..target_bytes {
+        let key = |part| format!("filling/{target_bytes}/{number:06}/{part:02}");
+        let put = |part| TxnOp::put(key(part), vec![b'x'; value_bytes], None);
+        let puts: Vec<TxnOp> =
+            (0..100_000_usize.div_ceil(value_bytes)).map(put).collect();
         match client.txn(Txn::new().and_then(puts)).await {
-            Ok(_) => written = Instant::now(),
+            Ok(_) => last_write = Instant::now(),
             Err(error) if error.to_string().contains("space exceeded") => break,
             Err(error) => {
-                assert!(written.elapsed() < WRITE_RETRY_LIMIT, "{}: {error}", key(0));
+                assert!(
+                    last_write.elapsed() < WRITE_RETRY_LIMIT,
+                    "{}: {error}",
+                    key(0)
+                );
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 // Reconnect to the healthy members only, because a starting etcd accepts
                 // connections but does not answer them.
@@ -108,14 +113,18 @@ async fn fill(
         }
         if number % 20 == 0 {
             for (etcd, _) in service.processes("etcd").unwrap() {
-                most = most.max(memory_kb(etcd, "RssAnon:").unwrap_or(0) >> 10);
+                peak_mb = peak_mb.max(memory_kb(etcd, "RssAnon:").unwrap_or(0) >> 10);
             }
-            if client.status().await.is_ok_and(|it| it.db_size() >= up_to) {
+            if client
+                .status()
+                .await
+                .is_ok_and(|it| it.db_size() >= target_bytes)
+            {
                 break;
             }
         }
     }
-    most
+    peak_mb
 }
 
 /// Fills the quota in three parts, each with another value size. Set `ETCD_VALUE=1000` to fill all
@@ -125,7 +134,7 @@ async fn a_full_database_kills_no_member() {
     let mut service = service_with_memory(1_024).await;
     service.start_scheduler(None).unwrap();
     let command_line = service.command_line().unwrap();
-    let chosen = std::env::var("ETCD_VALUE").map(|it| it.parse().unwrap());
+    let value_override = std::env::var("ETCD_VALUE").map(|it| it.parse().unwrap());
     let parts = [
         (1_500_000, 1_000 << 20),
         (100_000, 1_700 << 20),
@@ -133,10 +142,10 @@ async fn a_full_database_kills_no_member() {
     ];
     let all_serve = |status: &ServiceStatus| status.pods.iter().all(|pod| pod.healthy);
     let mut before = service.wait_until_healthy().await.unwrap();
-    for (pod, (value, up_to)) in parts.into_iter().enumerate() {
-        let value = chosen.clone().unwrap_or(value);
-        let most = fill(&service, &before, value, up_to).await;
-        println!("at most {most} MB of memory with values of {value} bytes");
+    for (pod, (value_bytes, target_bytes)) in parts.into_iter().enumerate() {
+        let value_bytes = value_override.clone().unwrap_or(value_bytes);
+        let peak_mb = fill(&service, &before, value_bytes, target_bytes).await;
+        println!("at most {peak_mb} MB of memory with values of {value_bytes} bytes");
         let after = service.wait_for("all serve", all_serve).await.unwrap();
         assert_eq!(task_ids(&after), task_ids(&before), "{after:#?}");
 
@@ -262,11 +271,12 @@ async fn half_a_processor_keeps_its_leader() {
     let mut service = service_with_memory(512).await;
     service.set_option("node", "cpus", json!(cpus.parse::<f64>().unwrap()));
     service.start_scheduler(None).unwrap();
-    let led = |status: &ServiceStatus| is_healthy(status) && status.leader.is_some();
-    let before = service.wait_for("one leads", led).await.unwrap();
+    let has_leader =
+        |status: &ServiceStatus| is_healthy(status) && status.leader.is_some();
+    let before = service.wait_for("one leads", has_leader).await.unwrap();
     let slowest = slowest_write(&before, 500).await;
     println!("slowest of 10,000 writes with {cpus} processors: {slowest:?}");
-    let after = service.wait_for("one leads", led).await.unwrap();
+    let after = service.wait_for("one leads", has_leader).await.unwrap();
     assert_eq!(after.leader, before.leader);
 }
 

@@ -84,22 +84,23 @@ async fn from_etcd_3_3_with_v2_keys() {
         "etcd_dir",
         json!(programs::etcd_of("3.5").unwrap().dir),
     );
-    let (service, new) = start(service).await;
-    let original = etcd_local::setup::original_etcd::ensure(
+    let (service, destination_url) = start(service).await;
+    let etcd_3_3_dir = etcd_local::setup::original_etcd::ensure(
         &etcd_local::cache_directory().unwrap(),
         &|step| eprintln!("{step}"),
     )
     .unwrap();
-    let (_source, old) = start_source_etcd(&service, &original, "http", "").await;
+    let (_source, source_url) =
+        start_source_etcd(&service, &etcd_3_3_dir, "http", "").await;
     let shell = Shell::for_service(
         &service,
         &format!(
-            r#"old() {{ etcdctl --endpoints {old} "$@"; }}; new() {{ etcdctl --endpoints {new} "$@"; }}"#
+            r#"old() {{ etcdctl --endpoints {source_url} "$@"; }}; new() {{ etcdctl --endpoints {destination_url} "$@"; }}"#
         ),
     );
     shell.run(FILL_SOURCE);
     let put_v2 = |key: &str, form: &str| {
-        format!("curl -fsS -X PUT {old}/v2/keys/{key} -d '{form}'")
+        format!("curl -fsS -X PUT {source_url}/v2/keys/{key} -d '{form}'")
     };
     for (key, form) in [
         ("dir", "dir=true&ttl=3600"),
@@ -111,7 +112,7 @@ async fn from_etcd_3_3_with_v2_keys() {
     }
 
     // Pass a URL with a path, as the configuration of a v2 client has it.
-    let migrate = format!("dcos-etcd migrate --yes --from {old}/v2/keys");
+    let migrate = format!("dcos-etcd migrate --yes --from {source_url}/v2/keys");
     let preview = shell.run(&format!("! {migrate} --dry-run"));
     for fact in [
         "etcd 3.3.12",
@@ -129,13 +130,13 @@ async fn from_etcd_3_3_with_v2_keys() {
             .contains("--skip-v2")
     );
 
-    shell.run(&format!("head -c 2000000 /dev/zero | tr '\\0' x | curl -fsS -X PUT {old}/v2/keys/large --data-urlencode value@- >/dev/null"));
+    shell.run(&format!("head -c 2000000 /dev/zero | tr '\\0' x | curl -fsS -X PUT {source_url}/v2/keys/large --data-urlencode value@- >/dev/null"));
     let refusal = shell.run(&format!("! {migrate} --v2-prefix /v2 2>&1"));
     assert!(
         refusal.contains("which the v2 key /large needs"),
         "{refusal}"
     );
-    shell.run(&format!("curl -fsS -X DELETE {old}/v2/keys/large >/dev/null; [ -z \"$(new get --prefix /)\" ]"));
+    shell.run(&format!("curl -fsS -X DELETE {source_url}/v2/keys/large >/dev/null; [ -z \"$(new get --prefix /)\" ]"));
 
     let lease = shell.run("lease=$(old lease grant 3600 | cut -d ' ' -f 2); old put /session x --lease $lease >&2; echo -n $lease");
     let writes = format!(
@@ -153,7 +154,10 @@ async fn from_etcd_3_3_with_v2_keys() {
 
     shell.run("dcos-etcd update start --set etcd.enable_v2=true --wait");
     // Enable authentication on the source for the v2 API only.
-    let v2_etcdctl = format!("env -i {}/etcdctl --endpoints {old}", original.display());
+    let v2_etcdctl = format!(
+        "env -i {}/etcdctl --endpoints {source_url}",
+        etcd_3_3_dir.display()
+    );
     shell.run(&format!("{v2_etcdctl} user add root:secret; {v2_etcdctl} auth enable; {v2_etcdctl} -u root:secret role remove guest"));
     assert!(
         shell
@@ -163,7 +167,7 @@ async fn from_etcd_3_3_with_v2_keys() {
     let report = shell.run(&format!("{migrate} --user root:secret 2>&1"));
     shell.run(&format!("{v2_etcdctl} -u root:secret auth disable"));
     for fact in [
-        &format!("Endpoints: {new}"),
+        &format!("Endpoints: {destination_url}"),
         "KEYS WILL BE REPLACED",
         "former data: 20",
     ] {
@@ -173,7 +177,7 @@ async fn from_etcd_3_3_with_v2_keys() {
     let tree = |url| {
         shell.run(&format!("curl -fsS '{url}/v2/keys?recursive=true' | jq -c '[.. | objects | [.key, .value, .dir, .ttl > 3000]] | sort'"))
     };
-    assert_eq!(tree(&new), tree(&old));
+    assert_eq!(tree(&destination_url), tree(&source_url));
 }
 
 /// The source's members diverge through etcd issue 11651: after a restart, an etcd 3.3.12 member
@@ -181,9 +185,9 @@ async fn from_etcd_3_3_with_v2_keys() {
 /// members.
 #[tokio::test]
 async fn from_diverged_members_of_etcd_3_3() {
-    let (service, new) = start(Service::on_agents(1).await.unwrap()).await;
+    let (service, destination_url) = start(Service::on_agents(1).await.unwrap()).await;
     let cache = etcd_local::cache_directory().unwrap();
-    let original =
+    let etcd_3_3_dir =
         etcd_local::setup::original_etcd::ensure(&cache, &|step| eprintln!("{step}"))
             .unwrap();
     let hosts = [101, 102, 103].map(|number| service.cluster.lease().ip(number));
@@ -197,7 +201,7 @@ async fn from_diverged_members_of_etcd_3_3() {
             service.root().display()
         );
         Server::start(
-            original.join("etcd"),
+            etcd_3_3_dir.join("etcd"),
             &flags.split(' ').collect::<Vec<_>>(),
             (host, 2379).into(),
         )
@@ -208,8 +212,8 @@ async fn from_diverged_members_of_etcd_3_3() {
     let shell = Shell::for_service(
         &service,
         &format!(
-            r#"at() {{ env -i ETCDCTL_API=3 {}/etcdctl --endpoints http://$1:2379 "${{@:2}}"; }}; new() {{ etcdctl --endpoints {new} "$@"; }}"#,
-            original.display()
+            r#"at() {{ env -i ETCDCTL_API=3 {}/etcdctl --endpoints http://$1:2379 "${{@:2}}"; }}; new() {{ etcdctl --endpoints {destination_url} "$@"; }}"#,
+            etcd_3_3_dir.display()
         ),
     );
     let is_ok = |output: &str| output.contains("OK");
@@ -280,7 +284,7 @@ async fn from_the_current_etcd_with_mtls_and_users() {
     let mut service = Service::on_agents(1).await.unwrap();
     tls::switch_on(&mut service);
     service.set_option("etcd", "auth_enabled", json!(true));
-    let (service, new) = start(service).await;
+    let (service, destination_url) = start(service).await;
     let (ca, issuer) = tls::authority().unwrap();
     let key = rcgen::KeyPair::generate().unwrap();
     let certificate =
@@ -299,7 +303,7 @@ async fn from_the_current_etcd_with_mtls_and_users() {
     let flags = format!(
         "--client-cert-auth --trusted-ca-file={ca} --cert-file={pem} --key-file={pem}"
     );
-    let (_source, old) = start_source_etcd(
+    let (_source, source_url) = start_source_etcd(
         &service,
         &programs::etcd_directory().unwrap(),
         "https",
@@ -313,7 +317,7 @@ async fn from_the_current_etcd_with_mtls_and_users() {
     let shell = Shell::for_service(
         &service,
         &format!(
-            r#"old() {{ {etcdctl} {old} "$@"; }}; new() {{ {etcdctl} {new} "$@"; }}"#
+            r#"old() {{ {etcdctl} {source_url} "$@"; }}; new() {{ {etcdctl} {destination_url} "$@"; }}"#
         ),
     );
     shell.run(FILL_SOURCE);
@@ -321,7 +325,7 @@ async fn from_the_current_etcd_with_mtls_and_users() {
 
     // This client certificate names no etcd user, so the command needs `--user` too.
     let migrate = format!(
-        "dcos-etcd migrate --yes --from {old} --cert {pem} --key {pem} --user root:secret"
+        "dcos-etcd migrate --yes --from {source_url} --cert {pem} --key {pem} --user root:secret"
     );
     shell.run(&format!(
         "! {migrate} --dry-run && {migrate} --dry-run --insecure-skip-tls-verify"
@@ -352,9 +356,9 @@ async fn from_the_current_etcd_with_mtls_and_users() {
     shell.run(
         "new --user alice:secret get /app/a && ! new --user alice:secret put /app/a 3",
     );
-    let own = shell.run(&format!(
-        "! dcos-etcd migrate --yes --from {new} --cacert {ca} {} 2>&1",
+    let refusal = shell.run(&format!(
+        "! dcos-etcd migrate --yes --from {destination_url} --cacert {ca} {} 2>&1",
         tls::flags().join(" ")
     ));
-    assert!(own.contains("a member of this service"), "{own}");
+    assert!(refusal.contains("a member of this service"), "{refusal}");
 }

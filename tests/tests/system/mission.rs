@@ -33,7 +33,7 @@ impl Shell {
     /// acknowledged.
     fn under_writer(&self, name: &str, operation: impl FnOnce()) -> Vec<String> {
         let acknowledged = std::thread::scope(|scope| {
-            let (running, stop) = mpsc::channel::<()>();
+            let (stop_sender, stop) = mpsc::channel::<()>();
             let writer = scope.spawn(move || {
                 let is_running = |_: &u32| {
                     stop.recv_timeout(WRITE_INTERVAL)
@@ -50,7 +50,7 @@ impl Shell {
                 .collect::<Vec<_>>()
             });
             operation();
-            drop(running);
+            drop(stop_sender);
             writer.join().unwrap()
         });
         assert!(

@@ -30,14 +30,16 @@ const WAITING_METRIC: &str = "etcd_scheduler_waiting";
 
 fn names(text: &str) -> BTreeSet<String> {
     let words = text.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
-    let begins = ["etcd_", "grpc_server_", "process_"];
-    let names = words.filter(|word| begins.iter().any(|it| word.starts_with(it)));
+    let prefixes = ["etcd_", "grpc_server_", "process_"];
+    let names = words.filter(|word| prefixes.iter().any(|it| word.starts_with(it)));
     names.map(str::to_owned).collect()
 }
 
 /// Returns the names of the metrics that have a sample in a Prometheus text response.
-fn exported_metrics(page: &str) -> BTreeSet<String> {
-    let first_words = page.lines().filter_map(|it| it.split(['{', ' ']).next());
+fn exported_metrics(response: &str) -> BTreeSet<String> {
+    let first_words = response
+        .lines()
+        .filter_map(|it| it.split(['{', ' ']).next());
     first_words.map(str::to_owned).collect()
 }
 
@@ -58,28 +60,28 @@ async fn replace(service: &mut Service, before: &ServiceStatus) -> BTreeSet<Stri
         .await
         .unwrap();
     let started = Instant::now();
-    let mut seen = BTreeSet::new();
+    let mut seen_metrics = BTreeSet::new();
     loop {
-        let (_, page) = service.get("/v1/metrics/prometheus").await.unwrap();
-        seen.extend(exported_metrics(&page));
+        let (_, response) = service.get("/v1/metrics/prometheus").await.unwrap();
+        seen_metrics.extend(exported_metrics(&response));
         let now = service.status().await.unwrap();
         let is_new = now.pods.len() == 3 && member_ids(&now) != member_ids(before);
-        if is_new && is_healthy(&now) && page.contains("healthy_voters 3\n") {
+        if is_new && is_healthy(&now) && response.contains("healthy_voters 3\n") {
             assert_eq!(targets(service).await, client_urls(&now));
-            assert!(seen.contains(WAITING_METRIC), "{seen:?}");
-            return seen;
+            assert!(seen_metrics.contains(WAITING_METRIC), "{seen_metrics:?}");
+            return seen_metrics;
         }
         assert!(started.elapsed() < PATIENCE, "not replaced: {now:?}");
         tokio::time::sleep(LOOK_AGAIN).await;
     }
 }
 
-/// Waits until the response from `page` has all metrics in `names`. Some appear late, because
+/// Waits until the response from `scrape` has all metrics in `names`. Some appear late, because
 /// members measure their round-trip times only periodically.
-async fn wait_for_metrics(names: &BTreeSet<String>, page: impl AsyncFn() -> String) {
+async fn wait_for_metrics(names: &BTreeSet<String>, scrape: impl AsyncFn() -> String) {
     let started = Instant::now();
     loop {
-        let exported_metrics = exported_metrics(&page().await);
+        let exported_metrics = exported_metrics(&scrape().await);
         let missing: Vec<_> = names.difference(&exported_metrics).collect();
         if missing.is_empty() {
             return;
@@ -105,14 +107,14 @@ fn alerts_dashboard_and_configuration_pass_promtool() {
 #[tokio::test]
 async fn dashboard_and_alerts_have_their_metrics() {
     let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
-    let wanted = names(&format!(
+    let required_metrics = names(&format!(
         "{} {ALERTS} {THIRD_PARTY_METRICS}",
         dashboard["panels"]
     ));
     let is_ours = |name: &String| name.starts_with("etcd_scheduler_");
-    let (of_scheduler, of_members): (BTreeSet<_>, _) =
-        wanted.into_iter().partition(is_ours);
-    assert!(of_scheduler.len() >= 6 && of_members.len() >= 20);
+    let (scheduler_metrics, member_metrics): (BTreeSet<_>, _) =
+        required_metrics.into_iter().partition(is_ours);
+    assert!(scheduler_metrics.len() >= 6 && member_metrics.len() >= 20);
 
     let mut service = Service::on_agents(4).await.unwrap();
     for option in ["tls_enabled", "client_cert_auth", "auth_enabled"] {
@@ -125,7 +127,7 @@ async fn dashboard_and_alerts_have_their_metrics() {
     service.start_scheduler(None).unwrap();
     let before = service.wait_until_healthy().await.unwrap();
 
-    let seen = replace(&mut service, &before).await;
+    let seen_metrics = replace(&mut service, &before).await;
     // Make a backup fail, because the metric for backup problems exists only while there is a
     // problem.
     fs::rename(&store, service.root().join("moved")).unwrap();
@@ -133,8 +135,9 @@ async fn dashboard_and_alerts_have_their_metrics() {
     let operator = service.command_line().unwrap();
     let backup = operator.run("backup create").await.unwrap();
     assert_ne!(backup.code, 0, "{backup:?}");
-    let scheduler_page = async || service.get("/v1/metrics/prometheus").await.unwrap().1;
-    wait_for_metrics(&(&of_scheduler - &seen), scheduler_page).await;
+    let scrape_scheduler =
+        async || service.get("/v1/metrics/prometheus").await.unwrap().1;
+    wait_for_metrics(&(&scheduler_metrics - &seen_metrics), scrape_scheduler).await;
     let urls = targets(&service).await;
     assert_ne!(urls, client_urls(&before));
 
@@ -144,10 +147,10 @@ async fn dashboard_and_alerts_have_their_metrics() {
     assert_eq!(listed.len(), 3);
     for target in listed {
         let path = format!("/v1/pod/{}/metrics", target.labels["pod"]);
-        let page = async || service.get(&path).await.unwrap().1;
-        wait_for_metrics(&of_members, &page).await;
+        let scrape_member = async || service.get(&path).await.unwrap().1;
+        wait_for_metrics(&member_metrics, &scrape_member).await;
         // The quota metric must be the configured 64 MB, because alerts divide by it.
         let quota = "\netcd_server_quota_backend_bytes 6.7108864e+07\n";
-        assert!(page().await.contains(quota), "{path}");
+        assert!(scrape_member().await.contains(quota), "{path}");
     }
 }

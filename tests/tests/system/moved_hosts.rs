@@ -6,10 +6,10 @@ use etcd_local::Signal;
 use etcd_tests::service::{PATIENCE, is_healthy, member_ids, task_ids};
 use etcd_tests::{Service, UnderClients, etcd};
 
-/// Reboots the host of agent `number` with the address `to` in the test cluster's IP range, and
-/// returns the new IP address.
-async fn move_host(service: &mut Service, number: usize, to: u8) -> String {
-    let address = service.cluster.lease().address(to, 5051);
+/// Reboots the host of agent `number` with the address `host_number` in the test cluster's IP
+/// range, and returns the new IP address.
+async fn move_host(service: &mut Service, number: usize, host_number: u8) -> String {
+    let address = service.cluster.lease().address(host_number, 5051);
     let agent = &mut service.cluster.agents()[number];
     agent.host_reboot().unwrap();
     let change = |config: &mut etcd_local::mesos::AgentConfig| config.address = address;
@@ -56,10 +56,10 @@ async fn one_host_then_all() {
 #[tokio::test]
 async fn all_return_from_a_power_cut_with_new_ids() {
     let mut service = Service::start().await.unwrap();
-    let rests = |status: &ServiceStatus| {
+    let is_idle = |status: &ServiceStatus| {
         is_healthy(status) && status.mesos.offers_suppressed == Some(true)
     };
-    let before = service.wait_for("it is at rest", rests).await.unwrap();
+    let before = service.wait_for("it is at rest", is_idle).await.unwrap();
     etcd::put(&before, "before", "the power cut").await.unwrap();
     service.cluster.master().kill(Signal::KILL).unwrap();
     for agent in service.cluster.agents() {

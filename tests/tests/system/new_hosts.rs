@@ -39,20 +39,20 @@ async fn each_host_is_empty_when_it_is_deleted() {
             .config()
             .hostname
             .clone();
-        let ask = format!("agent may-delete {new}");
+        let may_delete = format!("agent may-delete {new}");
         service
-            .wait_until_said(&ask, "may be deleted")
+            .wait_until_said(&may_delete, "may be deleted")
             .await
             .unwrap();
-        let ask = format!("agent may-delete {host}");
-        let refused = service.refused(&ask).await.unwrap();
+        let may_delete = format!("agent may-delete {host}");
+        let refused = service.refused(&may_delete).await.unwrap();
         assert!(refused.contains("has its member there"), "{refused}");
         let started = Instant::now();
         let drain = format!("agent drain {host} --wait --timeout 300");
         let printed = service.dcos_etcd(&drain).await.unwrap();
         println!("{host} is empty after {:?}", started.elapsed());
         assert!(printed.contains("may be deleted"), "{printed}");
-        service.dcos_etcd(&ask).await.unwrap();
+        service.dcos_etcd(&may_delete).await.unwrap();
         assert!(service.process_on("etcd", *agent).is_err());
         assert!(service.volume_on(*agent).is_err());
         let status = service.status().await.unwrap();
@@ -60,8 +60,8 @@ async fn each_host_is_empty_when_it_is_deleted() {
         service.members_are(&status);
         service.cluster.agents()[*agent].host_reboot().unwrap();
     }
-    let (after, testimony) = service.testify().await.unwrap();
-    assert_eq!(testimony.failed_twice(), 0, "{}", testimony.summary());
+    let (after, observations) = service.testify().await.unwrap();
+    assert_eq!(observations.failed_twice(), 0, "{}", observations.summary());
     for pod in &after.pods {
         let host = pod.host.clone().unwrap();
         assert!(old.iter().all(|(_, old)| *old != host), "{host}");
@@ -78,19 +78,21 @@ async fn a_careless_script_deletes_one_host_and_no_more() {
     let mut deleted = Vec::new();
     for (agent, host) in old_hosts(&mut service) {
         let drain = format!("agent drain {host}");
-        let ended = service.command_line().unwrap().run(&drain).await.unwrap();
-        if ended.code == 0 {
+        let output = service.command_line().unwrap().run(&drain).await.unwrap();
+        if output.code == 0 {
             service.cluster.agents()[agent].host_reboot().unwrap();
             deleted.push(Some(host));
         } else {
             let why = "Hosts are drained one at a time";
-            assert!(ended.error.contains(why), "{ended:?}");
+            assert!(output.error.contains(why), "{output:?}");
         }
     }
     assert_eq!(deleted.len(), 1);
     let has_moved = |status: &ServiceStatus| {
-        let is_left = |pod: &PodStatus| !deleted.contains(&pod.host);
-        is_healthy(status) && status.pods.len() == 3 && status.pods.iter().all(is_left)
+        let is_on_remaining_host = |pod: &PodStatus| !deleted.contains(&pod.host);
+        is_healthy(status)
+            && status.pods.len() == 3
+            && status.pods.iter().all(is_on_remaining_host)
     };
     let what = "the member of the deleted host has moved";
     let status = service.wait_for(what, has_moved).await.unwrap();

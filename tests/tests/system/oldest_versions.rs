@@ -93,7 +93,7 @@ async fn kill_all_members(service: &mut Service) {
 async fn upgrade_during_backups(
     service: &mut Service,
     shell: &Shell,
-    to: &EtcdBinaries,
+    new_etcd: &EtcdBinaries,
     leader: &str,
 ) {
     service.give_lead_to(leader).await.unwrap();
@@ -102,10 +102,10 @@ async fn upgrade_during_backups(
         "dcos-etcd update start --set scheduler.etcd_dir={} --wait & update=$!
          while kill -0 $update 2>/dev/null; do dcos-etcd backup create || true; sleep 3; done
          wait $update",
-        to.dir.display()
+        new_etcd.dir.display()
     ));
     let is_upgraded =
-        |status: &ServiceStatus| all_run(status, &to.version) && is_well(status);
+        |status: &ServiceStatus| all_run(status, &new_etcd.version) && is_well(status);
     service
         .wait_for("all are upgraded", is_upgraded)
         .await
@@ -113,10 +113,10 @@ async fn upgrade_during_backups(
 }
 
 /// Deploys the etcd release `oldest`, kills all members once, and then upgrades to the tested
-/// release of each minor version in `path`, with `leader` as the leader.
-async fn run(oldest: &str, path: &[&str], leader: &str) {
+/// release of each minor version in `upgrade_path`, with `leader` as the leader.
+async fn run(oldest: &str, upgrade_path: &[&str], leader: &str) {
     let oldest = release(oldest);
-    let path: Vec<_> = path
+    let upgrade_path: Vec<_> = upgrade_path
         .iter()
         .map(|minor| programs::etcd_of(minor).unwrap())
         .collect();
@@ -130,7 +130,7 @@ async fn run(oldest: &str, path: &[&str], leader: &str) {
 
     pass_a_snapshot_while_idle(&service, &shell, &before).await;
     kill_all_members(&mut service).await;
-    for next in &path {
+    for next in &upgrade_path {
         upgrade_during_backups(&mut service, &shell, next, leader).await;
     }
 

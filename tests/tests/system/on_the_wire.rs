@@ -70,21 +70,21 @@ impl PacketCapture {
             .kill_on_drop(true)
             .spawn()
             .unwrap();
-        let words = grep.stdin.take().unwrap().into_owned_fd().unwrap();
+        let grep_stdin = grep.stdin.take().unwrap().into_owned_fd().unwrap();
         let found = BufReader::new(grep.stdout.take().unwrap()).lines();
-        std::thread::spawn(move || copy_packets(&socket, words.into()));
+        std::thread::spawn(move || copy_packets(&socket, grep_stdin.into()));
         PacketCapture { found, _grep: grep }
     }
 
     /// Sends `CONTROL` until the capture sees it, and returns all matches of `VALUE` that were
     /// captured before it.
     async fn captured_values(mut self) -> Vec<String> {
-        let speaker = UdpSocket::bind("127.0.0.1:0").unwrap();
-        let to = speaker.local_addr().unwrap();
+        let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let to = socket.local_addr().unwrap();
         let (started, mut leaks) = (Instant::now(), Vec::new());
         loop {
             assert!(started.elapsed() < PATIENCE, "nobody listens");
-            speaker.send_to(CONTROL.as_bytes(), to).unwrap();
+            socket.send_to(CONTROL.as_bytes(), to).unwrap();
             let line = tokio::time::timeout(LOOK_AGAIN, self.found.next_line()).await;
             match line.map(|line| line.unwrap().expect("grep has ended")) {
                 Ok(line) if line == CONTROL => return leaks,
@@ -118,11 +118,11 @@ async fn nobody_hears_what_clients_write() {
     let operator = service.command_line().unwrap();
     let ca_file = service.root().join("authority.crt");
     fs::write(&ca_file, operator.succeed("tls authority").await.unwrap()).unwrap();
-    let trusted = [format!("--cacert={}", ca_file.display())];
+    let ca_flags = [format!("--cacert={}", ca_file.display())];
     let value = VALUE.repeat(COPIES);
     for number in 0..KEYS {
         let words = ["put", &format!("key-{number}"), &value];
-        let written = etcdctl(&client_urls(&deployed), &trusted, &words).await;
+        let written = etcdctl(&client_urls(&deployed), &ca_flags, &words).await;
         assert!(written.status.success(), "{written:?}");
     }
 
@@ -147,7 +147,7 @@ async fn nobody_hears_what_clients_write() {
     };
     let restored = service.wait_for("the backup is restored", is_restored);
     let urls = client_urls(&restored.await.unwrap());
-    let read = etcdctl(&urls, &trusted, &["get", "key-7", "--print-value-only"]).await;
+    let read = etcdctl(&urls, &ca_flags, &["get", "key-7", "--print-value-only"]).await;
     assert_eq!(String::from_utf8(read.stdout).unwrap().trim(), value);
 
     let leaks = capture.captured_values().await;

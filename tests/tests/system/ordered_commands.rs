@@ -75,7 +75,7 @@ async fn replace_while_the_scheduler_crashes(service: &mut UnderClients) {
 /// corrected update then restarts all members.
 async fn update_with_options_that_fail(service: &mut UnderClients) {
     let before = service.status().await.unwrap();
-    let restarted = |status: &ServiceStatus| {
+    let count_restarted = |status: &ServiceStatus| {
         let old = task_ids(&before);
         task_ids(status)
             .iter()
@@ -90,14 +90,18 @@ async fn update_with_options_that_fail(service: &mut UnderClients) {
     let failed = service.wait_until_said("plan status update", "the update failed on");
     failed.await.unwrap();
     let rolled_back = service.wait_until_healthy().await.unwrap();
-    assert_eq!(restarted(&rolled_back), 1, "the others are not touched");
+    assert_eq!(
+        count_restarted(&rolled_back),
+        1,
+        "the others are not touched"
+    );
 
     service
         .dcos_etcd(&format!("{} --wait", update(90)))
         .await
         .unwrap();
     let after = wait_for_voters(service, 3).await;
-    assert_eq!(restarted(&after), 3);
+    assert_eq!(count_restarted(&after), 3);
     assert_eq!(member_ids(&after), member_ids(&before));
 }
 

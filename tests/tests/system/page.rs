@@ -31,15 +31,20 @@ const HEALTHY: &str = "3 of 3 voters healthy; tolerates 1 failure";
 async fn admin_router(scheduler: String) -> String {
     let client = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none());
     let client = client.build().unwrap();
-    let pass_on = async move |request: Request| -> Response {
+    let forward = async move |request: Request| -> Response {
         let (parts, body) = request.into_parts();
         let path = parts.uri.path_and_query().unwrap().as_str();
         let Some(path) = path.strip_prefix("/service/etcd") else {
             return axum::http::StatusCode::NOT_FOUND.into_response();
         };
         let body = to_bytes(body, 1 << 20).await.unwrap();
-        let asked = client.request(parts.method, format!("{scheduler}{path}"));
-        match asked.headers(parts.headers).body(body).send().await {
+        let upstream_request = client.request(parts.method, format!("{scheduler}{path}"));
+        match upstream_request
+            .headers(parts.headers)
+            .body(body)
+            .send()
+            .await
+        {
             Ok(answer) => {
                 let (status, mut headers) = (answer.status(), answer.headers().clone());
                 headers.remove(header::TRANSFER_ENCODING);
@@ -51,7 +56,7 @@ async fn admin_router(scheduler: String) -> String {
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/service/etcd/", listener.local_addr().unwrap());
-    let router = Router::new().fallback(pass_on);
+    let router = Router::new().fallback(forward);
     tokio::spawn(async move { axum::serve(listener, router).await });
     url
 }
@@ -113,10 +118,11 @@ async fn replace_a_member(browser: &Browser, service: &mut Service) {
     browser.wait_for(IDLE_TEXT).await.unwrap();
     // The event list collapses the whole replacement into one entry. Once expanded, the entry stays
     // open when newer events arrive.
-    let (asked, last) = ("request accepted: replace etcd-2", "left the cluster");
-    assert!(!browser.text().await.unwrap().contains(last));
+    let (request_text, last_event_text) =
+        ("request accepted: replace etcd-2", "left the cluster");
+    assert!(!browser.text().await.unwrap().contains(last_event_text));
     let open = format!(
-        "[...document.querySelectorAll('summary')].find((it) => it.innerText.includes('{asked}')).click()"
+        "[...document.querySelectorAll('summary')].find((it) => it.innerText.includes('{request_text}')).click()"
     );
     browser.run(&open).await.unwrap();
     service
@@ -125,7 +131,7 @@ async fn replace_a_member(browser: &Browser, service: &mut Service) {
         .unwrap();
     browser.wait_for("dry run: replace etcd-0").await.unwrap();
     let text = browser.text().await.unwrap();
-    assert!(text.contains(last), "{text}");
+    assert!(text.contains(last_event_text), "{text}");
 }
 
 async fn change_an_option(browser: &Browser, service: &mut Service, value: &str) {

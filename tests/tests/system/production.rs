@@ -175,9 +175,9 @@ async fn the_example_loses_no_write_in_any_routine_operation() {
         witness,
         tls,
     } = service;
-    let testimony = witness.finish().await.unwrap();
-    println!("{}", testimony.summary());
-    testimony.check().unwrap();
+    let observations = witness.finish().await.unwrap();
+    println!("{}", observations.summary());
+    observations.check().unwrap();
     restore_to_a_revision(&mut site, &tls).await;
     // One warning remains, because the agents have no zones.
     site.shell.wait_for("dcos-etcd doctor", |text| {

@@ -55,17 +55,17 @@ fn repair_by_hand(name: &str, etcd_options: &Value) {
         r#"dcos task exec {task_id} bash -ec "$(cat repair.sh)" 2>&1"#
     ));
     assert!(!output.contains("\"warn\""), "{output}");
-    let added = output
+    let added_member_id = output
         .lines()
         .find(|line| line.contains(" added "))
         .unwrap();
-    let added = added.split_whitespace().nth(1).unwrap();
+    let added_member_id = added_member_id.split_whitespace().nth(1).unwrap();
 
     shell.run("dcos etcd debug pod resume etcd-2");
     let after = shell.healthy(3);
     assert_eq!(member_ids(&after)[..2], member_ids(&before)[..2]);
     let member_id = after.pods[2].member_id.as_deref().unwrap();
-    assert_eq!(member_id.trim_start_matches('0'), added);
+    assert_eq!(member_id.trim_start_matches('0'), added_member_id);
 }
 
 #[test]

@@ -175,11 +175,11 @@ async fn the_sdks_cleanup_destroys_only_volumes_with_its_label() {
     });
     drop(stranger);
 
-    let [old, new] = ["etcd-0", "etcd-1"].map(|pod| {
+    let [sdk_labelled_data, own_labelled_data] = ["etcd-0", "etcd-1"].map(|pod| {
         let agent = service.agent_of(&status, pod).unwrap();
         service.volume_on(agent).unwrap().join("member")
     });
-    assert!(old.exists() && new.exists());
+    assert!(sdk_labelled_data.exists() && own_labelled_data.exists());
     service.kill_scheduler().unwrap();
     let master = master(&service);
     let value = status.framework_id.unwrap();
@@ -191,12 +191,12 @@ async fn the_sdks_cleanup_destroys_only_volumes_with_its_label() {
         let mut in_use = agents.iter().flat_map(|agent| &agent.allocated_resources);
         let are_stopped = in_use.all(|resource| labels_of(resource).is_empty());
         run_stand_in_for_sdk_cleanup(&master).await;
-        if are_stopped && !old.exists() {
+        if are_stopped && !sdk_labelled_data.exists() {
             break;
         }
         assert!(
             Instant::now() < deadline,
-            "the stand-in has not destroyed {old:?}"
+            "the stand-in has not destroyed {sdk_labelled_data:?}"
         );
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
@@ -213,7 +213,7 @@ async fn the_sdks_cleanup_destroys_only_volumes_with_its_label() {
         .map(|volume| labels_of(volume)["pod"].clone())
         .collect();
     assert_eq!(volumes, ["etcd-1"]);
-    assert!(new.exists());
+    assert!(own_labelled_data.exists());
 }
 
 #[tokio::test]

@@ -29,9 +29,9 @@ async fn run(service: &Service, command: &str) -> String {
 async fn safety_backups(service: &Service) -> Vec<Backup> {
     let list: BackupList =
         serde_json::from_str(&run(service, "backup list --json").await).unwrap();
-    let is_one =
+    let is_safety_backup =
         |it: &Backup| it.by.starts_with("the restore of") && it.content.is_some();
-    list.backups.into_iter().filter(is_one).collect()
+    list.backups.into_iter().filter(is_safety_backup).collect()
 }
 
 /// Counts the backup downloads by agents in the scheduler's log. Downloads for a verification count
@@ -84,8 +84,8 @@ async fn assert_safety_backup_has_writes(service: &mut Service, acknowledged: u6
         "{} of {acknowledged}",
         pairs.len()
     );
-    let is_tidy = |_: &str| count_on_volumes(service, "aside-") == 0;
-    Shell::for_service(service, "").wait_for("true", is_tidy);
+    let has_no_set_aside_data = |_: &str| count_on_volumes(service, "aside-") == 0;
+    Shell::for_service(service, "").wait_for("true", has_no_set_aside_data);
 }
 
 /// Starts a writer, takes a backup, and waits until the writer has made 50 more writes.
@@ -101,12 +101,12 @@ async fn backup_under_writer(service: &mut Service) -> (ServiceStatus, Writer) {
 /// needs the cluster's directory. Returns the path of that file. The existing backup stays
 /// readable, because it is in another directory.
 fn block_store(service: &Service, status: &ServiceStatus) -> PathBuf {
-    let folder = service
+    let blocking_file = service
         .root()
         .join("store/etcd")
         .join(status.cluster.cluster_id.as_ref().unwrap());
-    fs::write(&folder, "").unwrap();
-    folder
+    fs::write(&blocking_file, "").unwrap();
+    blocking_file
 }
 
 /// Starts the service and a writer, and imports a snapshot as the only backup. The returned string
@@ -178,7 +178,7 @@ async fn a_bad_database_stops_nothing_and_a_bad_store_loses_nothing() {
         preview.contains("clients wait for one restart"),
         "{preview}"
     );
-    let (in_the_way, earlier) =
+    let (blocking_file, earlier_downloads) =
         (block_store(&service, &before), download_count(&service));
     let restored = operator
         .run(&format!("restore {id} --yes --wait"))
@@ -190,7 +190,7 @@ async fn a_bad_database_stops_nothing_and_a_bad_store_loses_nothing() {
     );
     let acknowledged = writer.cut_off().await;
     assert_eq!(
-        download_count(&service) - earlier,
+        download_count(&service) - earlier_downloads,
         3,
         "only staging downloads"
     );
@@ -205,7 +205,7 @@ async fn a_bad_database_stops_nothing_and_a_bad_store_loses_nothing() {
         (3, 0)
     );
 
-    fs::remove_file(in_the_way).unwrap();
+    fs::remove_file(blocking_file).unwrap();
     assert_safety_backup_has_writes(&mut service, acknowledged).await;
 }
 
@@ -224,7 +224,7 @@ async fn the_scheduler_is_killed_at_each_step() {
         service.kill_scheduler().unwrap();
         service.start_scheduler(Some(failpoint)).unwrap();
         let (before, writer) = backup_under_writer(&mut service).await;
-        let _asking = service
+        let _restore_command = service
             .command_line()
             .unwrap()
             .start("restore latest --yes")
@@ -265,7 +265,7 @@ async fn an_executor_is_killed_while_it_stages_and_while_it_keeps_data() {
     let executor = service.process_on("etcd-executor", agent).unwrap();
     service.signal(executor, Signal::STOP).unwrap();
     let operator = service.command_line().unwrap();
-    let _asking = operator.start(&format!("restore {id} --yes")).unwrap();
+    let _restore_command = operator.start(&format!("restore {id} --yes")).unwrap();
     let others_are_ready = |it: &ServiceStatus| {
         it.plans
             .iter()
@@ -285,7 +285,7 @@ async fn an_executor_is_killed_while_it_stages_and_while_it_keeps_data() {
     service.wait_until_healthy().await.unwrap();
     writer.wait_for_more(50).await;
 
-    let in_the_way = block_store(&service, &before);
+    let blocking_file = block_store(&service, &before);
     run(&service, &format!("restore {id} --yes --wait")).await;
     let acknowledged = writer.cut_off().await;
     for agent in 0..3 {
@@ -296,7 +296,7 @@ async fn an_executor_is_killed_while_it_stages_and_while_it_keeps_data() {
             )
             .unwrap();
     }
-    fs::remove_file(in_the_way).unwrap();
+    fs::remove_file(blocking_file).unwrap();
     assert_safety_backup_has_writes(&mut service, acknowledged).await;
 }
 
@@ -329,14 +329,14 @@ async fn data_in_the_way_is_deleted_only_after_it_is_saved() {
     run(&service, "restore latest --delete-old-data --yes --wait").await;
     let acknowledged = writer.cut_off().await;
     let saved = safety_backups(&service).await.pop().unwrap();
-    let formed = service.status().await.unwrap();
+    let status = service.status().await.unwrap();
     let keys = run(
         &service,
         &format!("backup get {} key-{acknowledged:08}", saved.id),
     )
     .await;
     assert_eq!(keys.trim(), acknowledged.to_string());
-    assert!(is_healthy(&formed) && !keeps_old_data(&formed));
+    assert!(is_healthy(&status) && !keeps_old_data(&status));
     let log = fs::read_to_string(service.scheduler_log()).unwrap();
     let (stored, sent) = (
         log.rfind("the backup is complete"),
@@ -363,7 +363,7 @@ async fn staging_and_saving_stay_within_the_limits_of_a_member() {
     run(&service, "backup create").await;
     let writer = Writer::start(&service.wait_until_healthy().await.unwrap()).await;
     writer.wait_for_more(50).await;
-    let earlier = download_count(&service);
+    let earlier_downloads = download_count(&service);
     run(&service, "restore latest --yes --wait").await;
     let acknowledged = writer.cut_off().await;
     let status = service.wait_until_healthy().await.unwrap();
@@ -373,7 +373,7 @@ async fn staging_and_saving_stay_within_the_limits_of_a_member() {
         "{status:?}"
     );
     assert_eq!(
-        download_count(&service) - earlier,
+        download_count(&service) - earlier_downloads,
         3,
         "only staging downloads"
     );

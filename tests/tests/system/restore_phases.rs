@@ -13,20 +13,20 @@ use crate::shell::Shell;
 #[tokio::test]
 async fn a_slow_etcdutl_is_named() {
     let mut service = Service::on_agents(1).await.unwrap();
-    let (real, slow) = (
+    let (real_etcd, slow_etcd) = (
         programs::etcd_directory().unwrap(),
         service.root().join("slow"),
     );
-    fs::create_dir(&slow).unwrap();
-    for (program, seconds) in [("etcd", 0), ("etcdctl", 0), ("etcdutl", 3)] {
-        let real = real.join(program);
+    fs::create_dir(&slow_etcd).unwrap();
+    for (binary, seconds) in [("etcd", 0), ("etcdctl", 0), ("etcdutl", 3)] {
+        let real_etcd = real_etcd.join(binary);
         let script = format!(
             "#!/bin/sh\nsleep {seconds}\nexec {} \"$@\"\n",
-            real.display()
+            real_etcd.display()
         );
-        etcd_local::write_executable(&slow.join(program), script).unwrap();
+        etcd_local::write_executable(&slow_etcd.join(binary), script).unwrap();
     }
-    service.set_option("scheduler", "etcd_dir", json!(slow));
+    service.set_option("scheduler", "etcd_dir", json!(slow_etcd));
     service.set_option("node", "count", json!(1));
     service.set_option("backup", "verify", json!(false));
     service.start_scheduler(None).unwrap();

@@ -29,11 +29,11 @@ async fn deploy(
     for (key, value) in [("/filler", filler.as_str()), ("/app/x", "monday")] {
         etcd::put(&status, key, value).await.unwrap();
     }
-    let monday = back_up(shell);
+    let monday_backup = back_up(shell);
     for key in ["/filler", "/app/x", "/app/y"] {
         etcd::put(&status, key, "tuesday").await.unwrap();
     }
-    (service, status, monday)
+    (service, status, monday_backup)
 }
 
 /// Takes a backup, and returns its ID and the path of its archive.
@@ -66,9 +66,10 @@ async fn assert_unchanged(shell: &Shell, before: &ServiceStatus) {
 async fn no_command_uses_the_archive_of_another_backup() {
     let service = Service::on_agents(3).await.unwrap();
     let shell = Shell::for_service(&service, "");
-    let (service, before, (monday, wrong_archive)) = deploy(service, &shell).await;
+    let (service, before, (monday_backup_id, wrong_archive)) =
+        deploy(service, &shell).await;
     shell.run("dcos-etcd defragment --free-space && dcos-etcd plan watch maintenance");
-    let fails = |command: &str, id: &str| {
+    let assert_fails = |command: &str, id: &str| {
         let output =
             shell.run(&format!("! dcos-etcd {} 2>&1", command.replace("ID", id)));
         assert!(
@@ -83,7 +84,7 @@ async fn no_command_uses_the_archive_of_another_backup() {
     };
     // Give each command a fresh backup with the wrong archive, which no earlier command has marked
     // as unrestorable.
-    let swapped = || {
+    let backup_with_wrong_archive = || {
         let (id, archive) = back_up(&shell);
         fs::copy(&wrong_archive, archive).unwrap();
         id
@@ -100,14 +101,14 @@ async fn no_command_uses_the_archive_of_another_backup() {
         "restore ID --dry-run",
         "restore ID --yes --wait",
     ] {
-        fails(command, &swapped());
+        assert_fails(command, &backup_with_wrong_archive());
         assert_unchanged(&shell, &before).await;
     }
     shell.run("! ls downloaded.db && ! ls downloaded.tar.gz");
 
     // For a lost cluster, the scheduler starts the restore without reading the backup first. Even
     // so, no member may start from the wrong archive.
-    let id = swapped();
+    let id = backup_with_wrong_archive();
     // Take a newer backup, because the scheduler checks the newest one by itself when the cluster
     // is lost.
     back_up(&shell);
@@ -133,10 +134,12 @@ async fn no_command_uses_the_archive_of_another_backup() {
             })
         })
     });
-    fails("restore ID --without-saving-present-data --yes --wait", &id);
+    assert_fails("restore ID --without-saving-present-data --yes --wait", &id);
     assert_ne!(shell.status().cluster.cluster_id, before.cluster.cluster_id);
     assert!(service.processes("etcd").unwrap().is_empty());
-    shell.run(&format!("dcos-etcd restore {monday} --yes --wait"));
+    shell.run(&format!(
+        "dcos-etcd restore {monday_backup_id} --yes --wait"
+    ));
     assert_eq!(
         etcd::get(&shell.status(), "/app/x")
             .await
@@ -202,6 +205,7 @@ async fn on_own_disks() -> (Service, Shell, String, Vec<LoopDisk>) {
     (service, shell, id, disks)
 }
 
+/// Fills each agent's disk until only `megabytes` are free.
 fn leave_free(shell: &Shell, megabytes: u32) {
     shell.run(&format!(
         "for disk in disk-?; do fallocate -l $(($(df -m --output=avail $disk/ | tail -1) - {megabytes}))M $disk/filler-{megabytes}; done"

@@ -56,13 +56,13 @@ fn restore(shell: &Shell, arguments: &str) -> String {
 #[tokio::test]
 async fn a_restore_that_would_revive_a_released_lock_needs_a_choice() {
     let (_service, shell) = start().await;
-    let [owner, successor, ended] = [(); 3].map(|()| grant(&shell));
+    let [owner_lease, successor_lease, revoked_lease] = [(); 3].map(|()| grant(&shell));
     // The keys below `/a/` stay held. They sort before the released ones, and checking them takes
     // more than one request.
     shell.run(&format!(
-        "for n in $(seq 110); do etcdctl put /a/$n '' --lease {owner}; done
-        for key in early held leader lock; do etcdctl put /app/$key '' --lease {owner}; done
-        etcdctl del /app/early; etcdctl put /app/ended '' --lease {ended}; etcdctl put /app/plain ''"
+        "for n in $(seq 110); do etcdctl put /a/$n '' --lease {owner_lease}; done
+        for key in early held leader lock; do etcdctl put /app/$key '' --lease {owner_lease}; done
+        etcdctl del /app/early; etcdctl put /app/ended '' --lease {revoked_lease}; etcdctl put /app/plain ''"
     ));
     let id = back_up(&shell);
     shell.run(&format!("dcos-etcd backup download {id} saved.db"));
@@ -70,12 +70,12 @@ async fn a_restore_that_would_revive_a_released_lock_needs_a_choice() {
     let recovery_point = format!("--at-revision {}", revision.trim());
 
     shell.run(&format!(
-        "etcdctl lease revoke {ended}; etcdctl del /app/plain"
+        "etcdctl lease revoke {revoked_lease}; etcdctl del /app/plain"
     ));
     shell.run(&format!("dcos-etcd restore {id} --dry-run"));
 
     shell.run(&format!(
-        "etcdctl del /app/lock; etcdctl put /app/leader '' --lease {successor}"
+        "etcdctl del /app/lock; etcdctl put /app/leader '' --lease {successor_lease}"
     ));
     shell.wait_for(
         &format!(
@@ -86,10 +86,11 @@ async fn a_restore_that_would_revive_a_released_lock_needs_a_choice() {
     );
     let cluster_id = shell.status().cluster.cluster_id;
     for source in [id.as_str(), "./saved.db", recovery_point.as_str()] {
-        for how in ["--dry-run", "--yes --wait"] {
-            let printed = refusal(&shell, &format!("{source} {how}"));
-            let named = "expire: /app/leader, /app/lock. Restore with --drop-leased-keys";
-            assert!(printed.contains(named), "{source} {how}: {printed}");
+        for flags in ["--dry-run", "--yes --wait"] {
+            let printed = refusal(&shell, &format!("{source} {flags}"));
+            let expected =
+                "expire: /app/leader, /app/lock. Restore with --drop-leased-keys";
+            assert!(printed.contains(expected), "{source} {flags}: {printed}");
         }
     }
     // The web UI sends the same command as this one.
@@ -99,21 +100,21 @@ async fn a_restore_that_would_revive_a_released_lock_needs_a_choice() {
     });
     assert_eq!(shell.status().cluster.cluster_id, cluster_id);
 
-    let readable = shell.run(&format!(
+    let read_responses = shell.run(&format!(
         r#"last=$(dcos-etcd operation list --json | jq -r 'map(.id | tonumber) | max')
         for path in status events diagnostic plans/restore operations operations/$last; do
             curl -sS -H "Authorization: Bearer {READ_TOKEN}" $ETCDFW_URL/v1/$path
         done"#
     ));
-    assert!(readable.contains("--with-leased"), "{readable}");
-    assert!(!readable.contains("/app/"), "{readable}");
+    assert!(read_responses.contains("--with-leased"), "{read_responses}");
+    assert!(!read_responses.contains("/app/"), "{read_responses}");
 
     refusal(
         &shell,
         &format!("{id} --with-leased --drop-leased-keys --yes"),
     );
-    let all = "/app/ended /app/held /app/leader /app/lock /app/plain";
-    assert_eq!(restore(&shell, "./saved.db --with-leased"), all);
+    let all_keys = "/app/ended /app/held /app/leader /app/lock /app/plain";
+    assert_eq!(restore(&shell, "./saved.db --with-leased"), all_keys);
 
     shell.run("etcdctl del --prefix /a/");
     let printed = refusal(&shell, &format!("{id} --dry-run"));
@@ -129,5 +130,5 @@ async fn a_restore_that_would_revive_a_released_lock_needs_a_choice() {
     // The backup's leases no longer exist in the cluster, and an unrelated live lease must not
     // block the restore.
     grant(&shell);
-    assert_eq!(restore(&shell, &id), all);
+    assert_eq!(restore(&shell, &id), all_keys);
 }

@@ -10,14 +10,14 @@ use crate::shell::Shell;
 
 /// Starts one member with authentication, and returns a shell whose `etcdctl` is authenticated as
 /// root.
-async fn start(change: impl FnOnce(&mut Service)) -> (Service, Shell) {
+async fn start(configure: impl FnOnce(&mut Service)) -> (Service, Shell) {
     let mut service = Service::on_agents(1).await.unwrap();
     tls::switch_on(&mut service);
     service.set_option("node", "count", json!(1));
     service.set_option("etcd", "auth_enabled", json!(true));
     service.set_option("backup", "verify", json!(false));
     service.set_option("backup", "keep_last", json!(20));
-    change(&mut service);
+    configure(&mut service);
     service.start_scheduler(None).unwrap();
     let status = service.wait_until_healthy().await.unwrap();
     let url = status.pods[0].client_url.as_ref().unwrap();
@@ -78,9 +78,9 @@ async fn a_restore_that_would_let_somebody_in_needs_a_choice() {
     ] {
         let printed = shell.run(&format!("{command} 2>&1"));
         let printed = printed.split_whitespace().collect::<Vec<_>>().join(" ");
-        let named = "now: another password of user app, user leaver. Restore with --users=current";
+        let expected = "now: another password of user app, user leaver. Restore with --users=current";
         assert!(
-            printed.contains(named) && !printed.contains("$2a$"),
+            printed.contains(expected) && !printed.contains("$2a$"),
             "{command}: {printed}"
         );
     }
@@ -101,10 +101,10 @@ async fn a_restore_that_would_let_somebody_in_needs_a_choice() {
 
     // Undoing a restore reinstates the users of the safety backup, and needs no `--users` flag.
     shell.run("etcdctl user add newcomer:new; etcdctl user delete app");
-    let safety = shell.run(
+    let safety_backup = shell.run(
         r#"dcos-etcd backup list --json | jq -r '.backups[] | select(.by | startswith("the restore of")) | .id'"#,
     );
-    let printed = restore(&shell, safety.trim());
+    let printed = restore(&shell, safety_backup.trim());
     assert!(printed.contains("roles: app, root"), "{printed}");
     assert_eq!(users(&shell), "app root");
 

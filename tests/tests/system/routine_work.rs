@@ -47,13 +47,14 @@ async fn no_event_reports_a_fault() {
         })
         .collect();
     assert!(faults.is_empty(), "{faults:#?}");
-    let is_loose = |event: &&etcd_api::Event| {
+    let lacks_request = |event: &&etcd_api::Event| {
         matches!(event.what, What::WaitingChanged { code: Some(_) })
             && event.follows.is_none()
     };
-    let loose: Vec<_> = list.events.iter().filter(is_loose).collect();
+    let waits_without_request: Vec<_> =
+        list.events.iter().filter(lacks_request).collect();
     assert!(
-        loose.is_empty(),
-        "routine waiting belongs to its request: {loose:#?}"
+        waits_without_request.is_empty(),
+        "routine waiting belongs to its request: {waits_without_request:#?}"
     );
 }

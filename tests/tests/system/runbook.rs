@@ -22,6 +22,7 @@ const INSTALLATION: &str = include_str!("../../../docs/getting-started/mesos.md"
 const APPLICATIONS: &str = include_str!("../../../docs/operations/connect.md");
 const ROTATION: &str = include_str!("../../../docs/security/rotation.md");
 const READ_TOKEN: &str = "read-token-0123456789";
+/// A shell command that succeeds once the standby is ready and the status has no warnings.
 const IS_SETTLED: &str = "dcos-etcd status >/tmp/status && grep ', ready$' /tmp/status && ! grep -A 9 Warnings /tmp/status";
 
 /// Builds the Debian packages and an etcd archive, and puts them on `host` where the manual expects
@@ -259,13 +260,13 @@ impl Site {
             export("ca.key"),
             export("~/old/ca.key")
         ));
-        let (own, old) = (
+        let (scheduler_address, old_credentials_flag) = (
             first.address,
             "--set scheduler.zookeeper_credentials=/root/old/zookeeper-credentials",
         );
         // Wait until ZooKeeper rejects the old credentials. The invalid `etcd_dir` keeps `init`
         // from writing them into the options while they still work.
-        first.wait_for(&format!("etcd-scheduler init --schedulers {own} {old} --set scheduler.etcd_dir=/none | grep 'ZooKeeper: not authorized'"));
+        first.wait_for(&format!("etcd-scheduler init --schedulers {scheduler_address} {old_credentials_flag} --set scheduler.etcd_dir=/none | grep 'ZooKeeper: not authorized'"));
     }
 
     async fn rotate_store_secrets(&mut self) {
@@ -379,9 +380,9 @@ async fn it_is_installed_in_eight_commands_and_every_secret_is_rotated_under_a_w
     ));
     first.wait_for("dcos-etcd doctor");
 
-    let testimony = witness.finish().await.unwrap();
-    println!("{}", testimony.summary());
-    testimony.check().unwrap();
+    let observations = witness.finish().await.unwrap();
+    println!("{}", observations.summary());
+    observations.check().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -173,13 +173,13 @@ impl Site {
     }
 
     #[track_caller]
-    fn assert_warning(&self, words: &str) {
+    fn assert_warning(&self, expected: &str) {
         let started = Instant::now();
         self.shell
             .wait_for("dcos-etcd status --json | jq .warnings", |warnings| {
-                warnings.contains(words)
+                warnings.contains(expected)
             });
-        assert!(started.elapsed() < Duration::from_secs(60), "{words}");
+        assert!(started.elapsed() < Duration::from_secs(60), "{expected}");
     }
 
     fn wait_for_password_of(&self, directory: &str) {
@@ -254,11 +254,11 @@ async fn what_is_revoked_on_one_host_stays_revoked() {
         if host == 0 {
             site.wait_for_password_of("0");
         }
-        for next in [1, 0] {
-            site.stop(1 - next).await;
+        for next_active in [1, 0] {
+            site.stop(1 - next_active).await;
             site.shell.healthy(1);
-            if next != host {
-                site.shell.run(&format!("touch {next}/*"));
+            if next_active != host {
+                site.shell.run(&format!("touch {next_active}/*"));
                 site.assert_warning("has revoked tokens");
                 site.assert_warning("has an earlier password");
                 // Toggle authentication, because each toggle sets root's password if the scheduler
@@ -271,11 +271,13 @@ async fn what_is_revoked_on_one_host_stays_revoked() {
             }
             site.wait_for_password_of(&host.to_string());
             for (_, token) in &tokens {
-                let url = site.schedulers[next].address();
+                let url = site.schedulers[next_active].address();
                 let code = site.shell.run(&format!("curl -so /dev/null -w '%{{http_code}}' -H 'Authorization: Bearer {token}' {url}/v1/pod"));
                 assert_eq!(code, "401");
             }
-            site.schedulers[1 - next].start_scheduler(None).unwrap();
+            site.schedulers[1 - next_active]
+                .start_scheduler(None)
+                .unwrap();
         }
         site.shell.run(&format!("cp {host}/* {}", 1 - host));
     }
@@ -353,12 +355,12 @@ async fn a_standby_that_has_missed_a_rotation_does_no_harm() {
 // Shell commands block the test's thread, so the etcd clients need a worker thread.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_previous_release_is_upgraded_with_its_files_and_loses_no_write() {
-    let [previous, own] = previous_release::programs();
+    let [previous, current] = previous_release::programs();
     let mut site = Site::with_members(&previous, 3).await;
     let active = site.settled().await;
     site.shell.run("etcdctl user add app:secret");
     let backup = site.shell.run("dcos-etcd backup create --json | jq -j .id");
-    let copies = site
+    let state_copies = site
         .shell
         .wait_for("ls store/etcd@state", |names| !names.is_empty());
     let before = site.shell.healthy(3);
@@ -376,7 +378,7 @@ async fn the_previous_release_is_upgraded_with_its_files_and_loses_no_write() {
             text.starts_with(&format!("[\"{version}\",[{problem}"))
         });
     };
-    site.schedulers[1 - active].use_programs_in(&own);
+    site.schedulers[1 - active].use_programs_in(&current);
     site.restart(1 - active).await;
     wait_for_standby(&site.shell, VERSIONS[1], "]");
 
@@ -388,12 +390,13 @@ async fn the_previous_release_is_upgraded_with_its_files_and_loses_no_write() {
         .unwrap();
     site.schedulers[active].start_scheduler(None).unwrap();
     wait_for_standby(&site.shell, VERSIONS[0], "\"a newer release wrote");
-    let own_cli = format!("echo \"PATH='{}':\\$PATH\" >>client.env", own.display());
-    site.shell.run(&own_cli);
+    let use_current_cli =
+        format!("echo \"PATH='{}':\\$PATH\" >>client.env", current.display());
+    site.shell.run(&use_current_cli);
     site.shell
         .wait_for("dcos-etcd status", |text| text.contains(", not ready\n"));
 
-    site.schedulers[active].use_programs_in(&own);
+    site.schedulers[active].use_programs_in(&current);
     site.restart(active).await;
     wait_for_standby(&site.shell, VERSIONS[1], "]");
     site.settled().await;
@@ -401,9 +404,9 @@ async fn the_previous_release_is_upgraded_with_its_files_and_loses_no_write() {
     assert_eq!(member_ids(&after), member_ids(&before));
     let tasks = task_ids(&before);
     assert!(task_ids(&after).iter().all(|task| !tasks.contains(task)));
-    let testimony = witness.finish().await.unwrap();
-    println!("{}", testimony.summary());
-    testimony.check().unwrap();
+    let observations = witness.finish().await.unwrap();
+    println!("{}", observations.summary());
+    observations.check().unwrap();
 
     site.wait_for_password_of("kept");
     site.shell.run("etcdctl user get app");
@@ -415,20 +418,21 @@ async fn the_previous_release_is_upgraded_with_its_files_and_loses_no_write() {
         !list.contains(" bad ") && !list.contains("cannot be restored"),
         "{list}"
     );
-    assert_eq!(site.shell.run("ls store/etcd@state"), copies);
+    assert_eq!(site.shell.run("ls store/etcd@state"), state_copies);
     site.shell.run("diff -r kept 0; diff -r kept 1");
 }
 
 #[tokio::test]
 async fn a_standby_with_the_masters_of_another_mesos_is_not_ready() {
     let mut site = Site::start(&programs::own_directory().unwrap()).await;
-    let drill = etcd_local::cluster::LocalCluster::start(ClusterOptions::with_agents(0))
-        .await
-        .unwrap();
+    let other_mesos =
+        etcd_local::cluster::LocalCluster::start(ClusterOptions::with_agents(0))
+            .await
+            .unwrap();
     site.schedulers[1].set_option(
         "scheduler",
         "masters",
-        json!(drill.master_address().to_string()),
+        json!(other_mesos.master_address().to_string()),
     );
     site.restart(1).await;
     site.assert_warning("a ZooKeeper path of its own");

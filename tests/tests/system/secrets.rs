@@ -16,12 +16,12 @@ const PASSWORD: &str = "sentinel-password";
 
 /// Starts one member with authentication, and returns a shell whose `etcdctl` is authenticated as
 /// root.
-async fn start(change: impl FnOnce(&mut Service)) -> (Service, Shell) {
+async fn start(configure: impl FnOnce(&mut Service)) -> (Service, Shell) {
     let mut service = Service::on_agents(1).await.unwrap();
     tls::switch_on(&mut service);
     service.set_option("node", "count", json!(1));
     service.set_option("etcd", "auth_enabled", json!(true));
-    change(&mut service);
+    configure(&mut service);
     service.start_scheduler(None).unwrap();
     let status = service.wait_until_healthy().await.unwrap();
     let url = status.pods[0].client_url.as_ref().unwrap();
@@ -50,7 +50,7 @@ async fn nothing_leaks(etcd_version: &str) {
     })
     .await;
     let gateway = "curl -sS --cacert ca.crt --cert gateway.crt --key gateway.key";
-    let session = shell.run(&format!(
+    let auth_token = shell.run(&format!(
         r#"etcdctl user add app:{PASSWORD} >&2; etcdctl user grant-role app root >&2
         etcdctl --user app:{PASSWORD} put /key {VALUE} >&2; etcdctl put /private-name/x y >&2
         printf 'value("/key") = "{VALUE}"\n\nput /txn {VALUE}\n\n\n' | etcdctl txn >&2
@@ -58,11 +58,11 @@ async fn nothing_leaks(etcd_version: &str) {
         dcos-etcd tls issue --cn gateway --json-gateway --out . >&2
         {gateway} $ETCDCTL_ENDPOINTS/v3/auth/authenticate -d '{{"name": "app", "password": "{PASSWORD}"}}' | jq -j .token"#
     ));
-    assert!(session.len() > 16, "{session}");
+    assert!(auth_token.len() > 16, "{auth_token}");
     // Send this request twice. The second time, a password change has revoked its token, and etcd
     // logs a revoked token at any log level.
     let range = format!(
-        r#"{gateway} -H 'Authorization: {session}' $ETCDCTL_ENDPOINTS/v3/kv/range -d '{{"key": "L2tleQ=="}}'"#
+        r#"{gateway} -H 'Authorization: {auth_token}' $ETCDCTL_ENDPOINTS/v3/kv/range -d '{{"key": "L2tleQ=="}}'"#
     );
     let encoded_value = shell.run(&format!("printf {VALUE} | base64 | cut -c 1-16"));
     assert!(shell.run(&range).contains(encoded_value.trim()));
@@ -78,16 +78,19 @@ async fn nothing_leaks(etcd_version: &str) {
             curl -fsS -H 'Authorization: Bearer {TOKEN}' $ETCDFW_URL/page/$page >>pages
         done"
     ));
-    let seen = PathBuf::from(shell.run("cd seen; pwd").trim());
-    let archive = fs::File::open(seen.join("all.zip")).unwrap();
-    ZipArchive::new(archive).unwrap().extract(seen).unwrap();
+    let output_dir = PathBuf::from(shell.run("cd seen; pwd").trim());
+    let archive = fs::File::open(output_dir.join("all.zip")).unwrap();
+    ZipArchive::new(archive)
+        .unwrap()
+        .extract(output_dir)
+        .unwrap();
     shell.run("grep -r private-name seen/etcd-diagnostic && exit 1; [ $? = 1 ]");
     let hex_value = shell.run(&format!("printf {VALUE} | od -An -tx1 | tr -d ' '"));
-    let (session, _) = session.split_once('.').unwrap();
+    let (auth_token, _) = auth_token.split_once('.').unwrap();
     let patterns = [
         "sentinel",
         TOKEN,
-        session,
+        auth_token,
         encoded_value.trim(),
         hex_value.trim(),
         "$2a$",

@@ -68,12 +68,12 @@ async fn maintenance_status(service: &mut Service) -> String {
 /// Waits until the service is healthy with no member at `address`. Returns every maintenance status
 /// that Mesos reported meanwhile, which shows the scheduler's responses to inverse offers.
 async fn wait_until_left(service: &mut Service, address: Option<String>) -> String {
-    let (started, mut answers) = (Instant::now(), String::new());
+    let (started, mut maintenance_statuses) = (Instant::now(), String::new());
     loop {
-        answers += &maintenance_status(service).await;
+        maintenance_statuses += &maintenance_status(service).await;
         let status = service.status().await.unwrap();
         if is_healthy(&status) && status.pods.iter().all(|pod| pod.address != address) {
-            return answers;
+            return maintenance_statuses;
         }
         assert!(started.elapsed() < PATIENCE, "no move: {status:?}");
         tokio::time::sleep(LOOK_AGAIN).await;
@@ -102,10 +102,11 @@ async fn run_all_operations(service: &mut Service, shell: &Shell) {
     etcd::put(&deployed, "key", "saved").await.unwrap();
 
     let address = schedule_maintenance(service).await;
-    let answers = wait_until_left(service, address).await;
+    let maintenance_statuses = wait_until_left(service, address).await;
     assert!(
-        answers.contains("ACCEPT") && !answers.contains("DECLINE"),
-        "{answers}"
+        maintenance_statuses.contains("ACCEPT")
+            && !maintenance_statuses.contains("DECLINE"),
+        "{maintenance_statuses}"
     );
 
     shell.run("dcos-etcd pod replace etcd-2 --in-place --wait");

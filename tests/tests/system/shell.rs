@@ -55,17 +55,18 @@ impl Shell {
         String::from_utf8(output.stdout).unwrap()
     }
 
+    /// Repeats `line` until `is_expected` accepts its stdout, and returns that output.
     #[track_caller]
     pub(crate) fn wait_for(
         &self,
         line: &str,
-        is_wanted: impl Fn(&str) -> bool,
+        is_expected: impl Fn(&str) -> bool,
     ) -> String {
         let started = Instant::now();
         loop {
             let output = self.output(line);
             let text = String::from_utf8_lossy(&output.stdout);
-            if is_wanted(&text) {
+            if is_expected(&text) {
                 return text.into_owned();
             }
             assert!(started.elapsed() < PATIENCE, "{line}: {output:?}");
@@ -73,6 +74,7 @@ impl Shell {
         }
     }
 
+    /// Waits until the service has exactly `members` members, all healthy, and returns its status.
     #[track_caller]
     pub(crate) fn healthy(&self, members: usize) -> ServiceStatus {
         let text = self.wait_for("dcos-etcd status --json", |text| {
@@ -86,18 +88,18 @@ impl Shell {
         serde_json::from_str(&self.run("dcos-etcd status --json")).unwrap()
     }
 
-    /// Creates a shell for a scheduler on plain Mesos. `more` is appended to the shell's
+    /// Creates a shell for a scheduler on plain Mesos. `extra_env` is appended to the shell's
     /// environment file.
-    pub(crate) fn for_service(service: &Service, more: &str) -> Self {
+    pub(crate) fn for_service(service: &Service, extra_env: &str) -> Self {
         let home = service.root().join("checkout");
         fs::create_dir_all(home.join(".local")).unwrap();
-        let (own, etcd) = (
+        let (own_binaries, etcd) = (
             programs::own_directory().unwrap(),
             programs::etcd_directory().unwrap(),
         );
         let variables = format!(
-            "export PATH='{}:{}':$PATH ETCDFW_URL={} ETCDFW_TOKEN={TOKEN}\n{more}",
-            own.display(),
+            "export PATH='{}:{}':$PATH ETCDFW_URL={} ETCDFW_TOKEN={TOKEN}\n{extra_env}",
+            own_binaries.display(),
             etcd.display(),
             service.address()
         );

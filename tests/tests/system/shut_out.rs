@@ -96,8 +96,8 @@ async fn by_users_that_somebody_has_switched_on() {
         assert_eq!(refused.code, 1, "{command}: {refused:?}");
     }
     // A killed etcd is restarted, although its executor is not authorized to query it either.
-    let ended = service.process_on("etcd", 1).unwrap();
-    service.signal(ended, Signal::KILL).unwrap();
+    let etcd_pid = service.process_on("etcd", 1).unwrap();
+    service.signal(etcd_pid, Signal::KILL).unwrap();
     // A restarted scheduler, which remembers no earlier probes, must report the same cause.
     service.kill_scheduler().unwrap();
     service.start_scheduler(None).unwrap();
@@ -124,7 +124,7 @@ async fn by_a_member_that_has_the_last_data() {
     let before = service.status().await.unwrap();
     let mut client = etcd::client(&before).await.unwrap();
     write(&mut client, "before").await;
-    let left = service.pod_on_agent(&before, 2).unwrap();
+    let survivor = service.pod_on_agent(&before, 2).unwrap();
     for agent in 0..3 {
         service.cluster.agents()[agent].host_reboot().unwrap();
     }
@@ -140,8 +140,8 @@ async fn by_a_member_that_has_the_last_data() {
     for agent in 0..3 {
         service.cluster.agents()[agent].start_again().unwrap();
     }
-    let command = format!("reseed {left}");
-    let advised = |status: &ServiceStatus| {
+    let command = format!("reseed {survivor}");
+    let is_advised = |status: &ServiceStatus| {
         let waiting = status.waiting.as_ref();
         waiting.is_some_and(|waiting| {
             assert!(!waiting.text.contains("`restore"), "{}", waiting.text);
@@ -149,7 +149,7 @@ async fn by_a_member_that_has_the_last_data() {
         })
     };
     service
-        .wait_for("the status names the last data", advised)
+        .wait_for("the status names the last data", is_advised)
         .await
         .unwrap();
     let operator = service.command_line().unwrap();
@@ -174,26 +174,26 @@ async fn by_too_many_clients() {
     let before = service.status().await.unwrap();
     let name = service.pod_on_agent(&before, 1).unwrap();
     let etcd = service.process_on("etcd", 1).unwrap();
-    let few = Rlimit {
+    let file_limit = Rlimit {
         current: Some(LIMIT),
         maximum: Some(LIMIT),
     };
-    rustix::process::prlimit(Some(etcd), Resource::Nofile, few).unwrap();
+    rustix::process::prlimit(Some(etcd), Resource::Nofile, file_limit).unwrap();
     let url = pod(&before, &name).unwrap().client_url.clone().unwrap();
     let address = url.split_once("://").unwrap().1.to_owned();
     let connect = |_| TcpStream::connect(&address).unwrap();
-    let held: Vec<TcpStream> = (0..LIMIT).map(connect).collect();
+    let connections: Vec<TcpStream> = (0..LIMIT).map(connect).collect();
     let is_reported = |status: &ServiceStatus| {
         let waiting = pod(status, &name).unwrap().waiting.as_ref();
-        let says = |it: &String| it.contains("and may have 120");
+        let names_limit = |it: &String| it.contains("and may have 120");
         waiting.is_some_and(|it| it.text.contains("accepts no more clients"))
-            && status.warnings.iter().any(says)
+            && status.warnings.iter().any(names_limit)
     };
     service
         .wait_for("the status names the limit", is_reported)
         .await
         .unwrap();
-    drop(held);
+    drop(connections);
     let after = service.wait_until_healthy().await.unwrap();
     assert_eq!(task_ids(&after), task_ids(&before));
 }

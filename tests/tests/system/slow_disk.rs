@@ -24,11 +24,11 @@ async fn the_api_answers_and_nothing_is_begun_before_it_is_stored() {
     let before = service.wait_until_healthy().await.unwrap();
 
     fs::write(&delay, HANGS_FOR.as_millis().to_string()).unwrap();
-    let (asked, ()) = tokio::join!(
+    let (response, ()) = tokio::join!(
         service.post("/v1/pod/etcd-1/restart"),
         poll_during_hang(&service, &before, || fs::remove_file(&delay).unwrap()),
     );
-    let is_confirmed = asked.is_ok_and(|(status, _)| status.is_success());
+    let is_confirmed = response.is_ok_and(|(status, _)| status.is_success());
     assert!(!is_confirmed, "a command is confirmed before it is stored");
 
     let is_over = |status: &ServiceStatus| {
@@ -54,16 +54,17 @@ async fn poll_during_hang(
     // here.
     let begun = Instant::now();
     while begun.elapsed() < HANGS_FOR * 3 / 4 {
-        let asked = Instant::now();
+        let request_started = Instant::now();
         let status = service.status().await.unwrap();
-        let took = asked.elapsed();
+        let took = request_started.elapsed();
         assert!(took < ANSWERS_WITHIN, "the API needs {took:?}");
         assert_eq!(task_ids(&status), task_ids(before));
-        let why = format!("{:?}", status.waiting);
-        let says_why = why.contains("the state store has been writing for");
-        match on_hang_reported.take_if(|_| says_why) {
+        let waiting_reason = format!("{:?}", status.waiting);
+        let is_hang_reported =
+            waiting_reason.contains("the state store has been writing for");
+        match on_hang_reported.take_if(|_| is_hang_reported) {
             Some(on_hang_reported) => on_hang_reported(),
-            None => assert!(says_why || on_hang_reported.is_some(), "{status:?}"),
+            None => assert!(is_hang_reported || on_hang_reported.is_some(), "{status:?}"),
         }
         tokio::time::sleep(LOOK_AGAIN).await;
     }

@@ -122,13 +122,13 @@ async fn crash_during(
 #[tokio::test]
 async fn the_scheduler_is_killed_at_each_step() {
     let mut service = UnderClients::on_agents(3).await.unwrap();
-    let of_stop = [
+    let stop_failpoints = [
         "before-back-up-before-stop",
         "after-back-up-before-stop",
         "before-kill",
         "after-kill",
     ];
-    crash_during(&mut service, "stop --yes", is_healthy, &of_stop).await;
+    crash_during(&mut service, "stop --yes", is_healthy, &stop_failpoints).await;
     service.wait_for("it is stopped", is_stopped).await.unwrap();
     assert_eq!(service.processes("etcd").unwrap(), []);
     crash_during(
@@ -158,7 +158,7 @@ async fn everything_reboots_meanwhile_and_no_policy_acts() {
     let mut service = UnderClients::of(service).await.unwrap();
     let before = service.before.clone();
     let hosts = service.hosts_of(&before);
-    let (late, renamed) = (hosts[0], hosts[1]);
+    let (late_agent, agent_with_new_id) = (hosts[0], hosts[1]);
     stop(&service).await;
     let stopped_at = Instant::now();
 
@@ -168,7 +168,7 @@ async fn everything_reboots_meanwhile_and_no_policy_acts() {
         agent.host_reboot().unwrap();
     }
     fs::remove_file(
-        service.cluster.agents()[renamed]
+        service.cluster.agents()[agent_with_new_id]
             .work_dir()
             .join("meta/slaves/latest"),
     )
@@ -180,7 +180,7 @@ async fn everything_reboots_meanwhile_and_no_policy_acts() {
         .await
         .unwrap();
     service.cluster.master().start_again().unwrap();
-    for agent in (0..4).filter(|agent| *agent != late) {
+    for agent in (0..4).filter(|agent| *agent != late_agent) {
         service.cluster.agents()[agent].start_again().unwrap();
     }
     service.start_scheduler(None).unwrap();
@@ -195,7 +195,7 @@ async fn everything_reboots_meanwhile_and_no_policy_acts() {
     assert_eq!(service.processes("etcd").unwrap(), []);
 
     let printed = service.dcos_etcd("start").await.unwrap();
-    let late_host = service.cluster.agents()[late]
+    let late_host = service.cluster.agents()[late_agent]
         .config()
         .address
         .ip()
@@ -205,7 +205,7 @@ async fn everything_reboots_meanwhile_and_no_policy_acts() {
         .wait_for("a majority serves", |status| status.leader.is_some())
         .await
         .unwrap();
-    service.cluster.agents()[late].start_again().unwrap();
+    service.cluster.agents()[late_agent].start_again().unwrap();
     assert_same_cluster(&mut service).await;
 }
 

@@ -278,14 +278,14 @@ async fn each_other_task_is_restarted_and_does_its_work_again() {
     service.start_scheduler(None).unwrap();
     prepare_shell(&shell, &service);
 
-    let all = tasks.restartable();
+    let restartable_tasks = tasks.restartable();
     let checked = COUNTERS
         .iter()
         .map(|row| row.0)
         .chain(WORK_CHECKS.iter().map(|row| row.0))
         .chain(CHECKED_SEPARATELY);
     assert_eq!(
-        all,
+        restartable_tasks,
         checked.map(str::to_owned).collect(),
         "each task needs a check of its work"
     );
@@ -297,7 +297,7 @@ async fn each_other_task_is_restarted_and_does_its_work_again() {
             .unwrap()
     };
     let counts_before = COUNTERS.map(|(_, counter)| read(counter));
-    tasks.panic(&shell, &all);
+    tasks.panic(&shell, &restartable_tasks);
     statsd.set_nonblocking(true).unwrap();
     while statsd.recv(&mut [0; 512]).is_ok() {}
 

@@ -45,7 +45,7 @@ fn it_refuses_a_service_with_data_and_notices_a_lost_write() {
     let machine = Machine::new("etcd-test-cluster-refusals").unwrap();
     machine.up(&[]).unwrap();
     let shell = Shell::new(&machine);
-    let once_it_writes =
+    let wait_for_writes =
         "until etcdctl get /etcd-test-cluster/20 | grep -q .; do sleep 0.2; done";
     for (script, expected) in [
         (
@@ -64,7 +64,7 @@ fn it_refuses_a_service_with_data_and_notices_a_lost_write() {
         ),
         (
             format!(
-                "dcos-etcd backup delete latest --yes; etcd-test-cluster etcd & {once_it_writes}; etcdctl del --prefix /; wait $!"
+                "dcos-etcd backup delete latest --yes; etcd-test-cluster etcd & {wait_for_writes}; etcdctl del --prefix /; wait $!"
             ),
             "are LOST",
         ),

@@ -42,9 +42,9 @@ impl Clients {
         }
     }
 
-    fn command(&self, words: &[&str]) -> Command {
+    fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.on_host[0]);
-        command.args(&self.on_host[1..]).args(words);
+        command.args(&self.on_host[1..]).args(arguments);
         command
             .env("ETCDCTL", etcdctl())
             .env("ETCDCTL_ENDPOINTS", &self.endpoints)
@@ -62,10 +62,10 @@ impl Clients {
 
     /// Waits until a linearizable read succeeds. DNS and the VIP lag behind the members.
     async fn wait_until_served(&self) -> Result<()> {
-        let program = etcdctl();
+        let binary = etcdctl();
         wait_until("a read succeeds", PATIENCE, async || {
             let output = self
-                .command(&[program.as_str(), "get", "key"])
+                .command(&[binary.as_str(), "get", "key"])
                 .output()
                 .await?;
             Ok(match output.status.success() {
@@ -81,9 +81,9 @@ impl Clients {
     /// Returns the keys whose writes were acknowledged, and the keys that etcd has now.
     async fn keys(&self) -> Result<[BTreeSet<String>; 2]> {
         self.wait_until_served().await?;
-        let program = etcdctl();
-        let words = [&program, "get", "--prefix", "written/", "--keys-only"];
-        let Output { stdout, stderr, .. } = self.command(&words).output().await?;
+        let binary = etcdctl();
+        let arguments = [&binary, "get", "--prefix", "written/", "--keys-only"];
+        let Output { stdout, stderr, .. } = self.command(&arguments).output().await?;
         ensure!(!stdout.is_empty(), "{}", String::from_utf8_lossy(&stderr));
         let lines = |text: &str| {
             let lines = text.lines().filter(|line| !line.is_empty());
@@ -154,14 +154,14 @@ async fn a_service_lives_on_a_virtual_network() {
     let status = service.wait_for("all are newer", upgraded).await.unwrap();
 
     // Lose a host permanently, with its member and volume.
-    let lost = status.pods[0].host.clone();
+    let lost_host = status.pods[0].host.clone();
     let mut agents = service.cluster.agents().iter_mut();
-    let agent = agents.find(|agent| Some(&agent.config().hostname) == lost.as_ref());
+    let agent = agents.find(|agent| Some(&agent.config().hostname) == lost_host.as_ref());
     agent.unwrap().host_reboot().unwrap();
-    let host = lost.as_deref().unwrap();
+    let host = lost_host.as_deref().unwrap();
     service.mark_agent_gone(host).await.unwrap();
     let moved =
-        |status: &ServiceStatus| is_healthy(status) && status.pods[0].host != lost;
+        |status: &ServiceStatus| is_healthy(status) && status.pods[0].host != lost_host;
     service
         .wait_for("etcd-0 is elsewhere", moved)
         .await

@@ -28,6 +28,7 @@ pub(super) struct Site {
     pub(super) disks: Vec<LoopDisk>,
     pub(super) service: Service,
     pub(super) shell: Shell,
+    /// The IP address of each agent's host, by agent index.
     pub(super) addresses: Vec<Ipv4Addr>,
     /// The TLS flags for etcdctl, or `None` if the members serve plain HTTP.
     pub(super) tls_flags: Option<Vec<String>>,
@@ -173,8 +174,8 @@ impl Site {
         }
     }
 
-    pub(super) fn signal(&self, program: &str, agent: usize, signal: Signal) {
-        let process = self.service.process_on(program, agent).unwrap();
+    pub(super) fn signal(&self, binary: &str, agent: usize, signal: Signal) {
+        let process = self.service.process_on(binary, agent).unwrap();
         self.service.signal(process, signal).unwrap();
     }
 

@@ -16,17 +16,17 @@ const OBSERVED_FOR: Duration = Duration::from_secs(30);
 
 /// Calls `disturb` once a second with the number of that second, and asserts that `status` reports
 /// the fault and advises a next step in time.
-async fn run(advised_within: Duration, disturb: impl Fn(&Site, u64)) {
+async fn run(advice_timeout: Duration, disturb: impl Fn(&Site, u64)) {
     let mut site = Site::deploy(Fault::PeerTrafficStops).await;
     let began = Instant::now();
-    for second in (0..).take_while(|_| began.elapsed() < advised_within + OBSERVED_FOR) {
+    for second in (0..).take_while(|_| began.elapsed() < advice_timeout + OBSERVED_FOR) {
         disturb(&site, second);
         let status = site.service.status().await.unwrap();
         let is_reported = status.verdict >= Verdict::Degraded;
         let is_advised = status.next_step().is_some();
         assert!(
             (is_reported || began.elapsed() < REPORTED_WITHIN)
-                && (is_advised || began.elapsed() < advised_within),
+                && (is_advised || began.elapsed() < advice_timeout),
             "{}",
             site.shell.run("dcos-etcd status; dcos-etcd events")
         );

@@ -41,42 +41,43 @@ async fn run(fault: Fault) {
         .await
         .unwrap();
     fault.inject(&mut site).await;
-    let (injected, mut typed) = (Instant::now(), BTreeSet::new());
-    let mut next_command_at = injected;
+    let (injected_at, mut commands_run) = (Instant::now(), BTreeSet::new());
+    let mut next_command_at = injected_at;
     let after = loop {
         fault.sustain(&mut site);
-        let now = sample(&site, None).await;
-        if !typed.is_empty()
-            && now.status.verdict == Verdict::Healthy
-            && now.after.len() == 3
+        let latest = sample(&site, None).await;
+        if !commands_run.is_empty()
+            && latest.status.verdict == Verdict::Healthy
+            && latest.after.len() == 3
         {
-            break now.status;
+            break latest.status;
         }
         assert!(
-            injected.elapsed() < ENDS_WITHIN,
-            "not ended by {typed:?}: {}",
-            now.describe()
+            injected_at.elapsed() < ENDS_WITHIN,
+            "not ended by {commands_run:?}: {}",
+            latest.describe()
         );
-        let mut commands = advised_commands(&now.status);
+        let mut commands = advised_commands(&latest.status);
         // Under these faults the member still serves, and the scheduler cannot tell whether the
         // fault is on its own side. So it must not advise a replacement, and the operator has to
         // decide on one.
         if matches!(fault, Fault::ClientPortRejects | Fault::AgentIsSuspended)
-            && typed.is_empty()
+            && commands_run.is_empty()
         {
             assert!(!commands.concat().contains("pod replace"), "{commands:?}");
             commands.clear();
-            if injected.elapsed() > 2 * PATIENCE {
+            if injected_at.elapsed() > 2 * PATIENCE {
                 commands.push("dcos-etcd pod replace etcd-1".to_owned());
             }
         }
         let mut commands = commands.into_iter();
         if Instant::now() >= next_command_at
-            && let Some(command) = commands.find(|command| !typed.contains(command))
+            && let Some(command) =
+                commands.find(|command| !commands_run.contains(command))
         {
             println!("{}", site.shell.run("dcos-etcd status"));
             site.shell.run(&command);
-            typed.insert(command);
+            commands_run.insert(command);
             next_command_at = Instant::now() + PATIENCE;
         }
     };

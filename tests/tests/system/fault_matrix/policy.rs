@@ -113,12 +113,12 @@ impl MemberWatch {
         let may_lack_agent = self.injection_time == InjectionTime::DuringReplacement;
         for member in self.members.iter().filter(|member| !member.is_replaced) {
             let is_down = member.last_write.elapsed() + OBSERVER_LAG >= DECIDED_WITHIN;
-            let now = pod(&sample.status, &member.name).unwrap();
-            if !is_down || self.fault.refuses_observer() && now.healthy {
+            let pod_status = pod(&sample.status, &member.name).unwrap();
+            if !is_down || self.fault.refuses_observer() && pod_status.healthy {
                 continue;
             }
             let is_explained = is_on_hold(&sample.status, &member.name)
-                || may_lack_agent && now.waiting.is_some();
+                || may_lack_agent && pod_status.waiting.is_some();
             assert!(
                 is_explained && (may_lack_agent || !self.fault.takes_one_member_down()),
                 "{} is not replaced: {}",

@@ -23,14 +23,20 @@ fn read_doc(name: &str) -> String {
 
 impl Shell {
     #[track_caller]
-    fn define(&mut self, name: &str, line: &str) {
-        assert!(read_doc(name).contains(line), "{name} does not have {line}");
+    fn define(&mut self, doc_path: &str, line: &str) {
+        assert!(
+            read_doc(doc_path).contains(line),
+            "{doc_path} does not have {line}"
+        );
         self.set += &format!("{line}\n");
     }
 
     #[track_caller]
-    fn run_documented(&self, name: &str, line: &str, expected: &str) {
-        assert!(read_doc(name).contains(line), "{name} does not have {line}");
+    fn run_documented(&self, doc_path: &str, line: &str, expected: &str) {
+        assert!(
+            read_doc(doc_path).contains(line),
+            "{doc_path} does not have {line}"
+        );
         self.run(line, expected);
     }
 
@@ -38,14 +44,14 @@ impl Shell {
     /// prints `expected`.
     #[track_caller]
     fn run(&self, line: &str, expected: &str) {
-        let nowhere = format!("{}/other", self.machine.variable("DCOS_URL").unwrap());
+        let wrong_url = format!("{}/other", self.machine.variable("DCOS_URL").unwrap());
         let output = Command::new("timeout")
             .arg((3 * PATIENCE).as_secs().to_string())
             .args(["bash", "-ec", &format!("{}{line}", self.set)])
             .current_dir(self.machine.root().join("home"))
             .env_clear()
             .env("PATH", "/usr/bin:/bin")
-            .env("ETCDFW_URL", nowhere)
+            .env("ETCDFW_URL", wrong_url)
             .env("DCOS_ETCD_SERVICE_NAME", "other")
             .env("ETCDCTL_CACERT", "other.crt")
             .env("ETCDCTL_USER", "other:password")
@@ -115,10 +121,10 @@ fn the_first_hour() {
         r#"ask() { curl --silent --show-error -H "Authorization: Bearer $TOKEN" "$@"; }"#,
     );
     shell.run("ask $api/v1/metrics/prometheus", "etcd_scheduler_members 3");
-    let of_a_member =
+    let scrape_member =
         "curl -s $(ask $api/v1/metrics/targets | jq -r '.[0].targets[0]')/metrics";
     shell.run(
-        &format!("{of_a_member} | grep ^etcd_server_has"),
+        &format!("{scrape_member} | grep ^etcd_server_has"),
         "has_leader 1",
     );
 
@@ -135,21 +141,21 @@ fn the_first_hour() {
     shell.run_documented("README.md", replace, "recovery: COMPLETE");
     shell.run("dcos-etcd events --since 5m", "replace etcd-2");
 
-    let large = "head -c 1600000 /dev/zero | tr '\\0' x | etcdctl put large";
-    let many =
+    let large_put = "head -c 1600000 /dev/zero | tr '\\0' x | etcdctl put large";
+    let large_txn =
         r"{ echo; seq 200 | sed 's/.*/put part& done/'; echo; echo; } | etcdctl txn";
     for (line, refusal) in [
-        (large, "request is too large"),
-        (many, "too many operations"),
+        (large_put, "request is too large"),
+        (large_txn, "too many operations"),
     ] {
         shell.run(&format!("! {line}"), refusal);
         assert!(read_doc("docs/recovery/troubleshooting.md").contains(refusal));
     }
-    let larger = "dcos-etcd update start --set etcd.max_request_bytes=10485760 \
+    let raise_limits = "dcos-etcd update start --set etcd.max_request_bytes=10485760 \
                   --set etcd.max_txn_ops=10240 --wait";
-    shell.run_documented(connect, larger, "is complete");
-    shell.run(large, "OK");
-    shell.run(&format!("{many} | uniq | sed -n 1p"), "SUCCESS");
+    shell.run_documented(connect, raise_limits, "is complete");
+    shell.run(large_put, "OK");
+    shell.run(&format!("{large_txn} | uniq | sed -n 1p"), "SUCCESS");
 
     shell.run_documented(
         "docs/recovery/troubleshooting.md",

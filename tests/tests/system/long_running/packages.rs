@@ -25,27 +25,29 @@ struct Debian(PathBuf);
 impl Debian {
     fn new(release: &str, packages: &[&str], directory: PathBuf) -> Self {
         let cache = etcd_local::cache_directory().unwrap();
-        let say = |step: &str| eprintln!("{step}");
-        etcd_local::setup::debian::root_of(release, packages, &cache, &directory, &say)
-            .unwrap();
+        let progress = |step: &str| eprintln!("{step}");
+        etcd_local::setup::debian::root_of(
+            release, packages, &cache, &directory, &progress,
+        )
+        .unwrap();
         // Install etcd in `/opt/etcd`, where an operator would unpack it.
         let etcd = directory.join("opt/etcd");
         fs::create_dir_all(&etcd).unwrap();
-        for program in ["etcd", "etcdctl", "etcdutl"] {
-            let from = programs::etcd_directory().unwrap().join(program);
-            fs::copy(from, etcd.join(program)).unwrap();
+        for binary in ["etcd", "etcdctl", "etcdutl"] {
+            let from = programs::etcd_directory().unwrap().join(binary);
+            fs::copy(from, etcd.join(binary)).unwrap();
         }
         Debian(directory)
     }
 
     /// Returns a command that runs in the chroot as `user`. It has its own mount namespace, so only
     /// it sees the `/proc` that is mounted there.
-    fn command(&self, user: &str, words: &[&str]) -> Command {
-        let inside = r#"mount --bind /proc "$1/proc"; root=$1; user=$2; shift 2
+    fn command(&self, user: &str, arguments: &[&str]) -> Command {
+        let chroot_script = r#"mount --bind /proc "$1/proc"; root=$1; user=$2; shift 2
                         exec chroot --userspec="$user" "$root" "$@""#;
         let mut command = Command::new("unshare");
-        command.args(["--mount", "sh", "-euc", inside, "sh"]);
-        command.arg(&self.0).arg(user).args(words);
+        command.args(["--mount", "sh", "-euc", chroot_script, "sh"]);
+        command.arg(&self.0).arg(user).args(arguments);
         command
             .env_clear()
             .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
@@ -54,22 +56,22 @@ impl Debian {
         command
     }
 
-    fn run(&self, words: &[&str]) -> Output {
-        self.command("root", words).output().unwrap()
+    fn run(&self, arguments: &[&str]) -> Output {
+        self.command("root", arguments).output().unwrap()
     }
 
-    fn succeed(&self, words: &[&str]) -> String {
-        let output = self.run(words);
-        assert!(output.status.success(), "{words:?}: {output:?}");
+    fn succeed(&self, arguments: &[&str]) -> String {
+        let output = self.run(arguments);
+        assert!(output.status.success(), "{arguments:?}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// Builds both Debian packages from the binaries in `programs`. The version defaults to that of
+    /// Builds both Debian packages from the directory `binaries`. The version defaults to that of
     /// `Cargo.toml`.
-    fn build(&self, programs: &Path, version: Option<&str>) {
+    fn build(&self, binaries: &Path, version: Option<&str>) {
         let project = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let built = Command::new(project.join("packages/build"))
-            .arg(programs)
+            .arg(binaries)
             .arg(self.0.join("tmp"))
             .args(version)
             // Skip the compression, which makes the packages of a release smaller but takes
@@ -108,9 +110,9 @@ impl Debian {
         Running(command.spawn().unwrap())
     }
 
-    fn cli(&self, url: &str, words: &[&str]) -> Output {
+    fn cli(&self, url: &str, arguments: &[&str]) -> Output {
         let all = ["dcos-etcd", "--url", url, "--token-file", TOKENS];
-        self.run(&[&all[..], words].concat())
+        self.run(&[&all[..], arguments].concat())
     }
 
     async fn wait_until_well(&self, url: &str) -> ServiceStatus {
@@ -245,9 +247,9 @@ async fn from_the_previous_release() {
     let after = installed.upgrade().await;
     assert_eq!(after.version, VERSIONS[1]);
     assert!(task_ids(&after).iter().all(|it| !tasks.contains(it)));
-    let testimony = witness.finish().await.unwrap();
-    println!("{}", testimony.summary());
-    testimony.check().unwrap();
+    let observations = witness.finish().await.unwrap();
+    println!("{}", observations.summary());
+    observations.check().unwrap();
 }
 
 /// The packages of `make dist` must resolve host names when `libnss-myhostname` is installed. A

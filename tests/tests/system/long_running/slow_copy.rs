@@ -53,14 +53,22 @@ async fn it_is_not_begun_anew() {
         .succeed("pod replace etcd-0")
         .await
         .unwrap();
-    let learns = |status: &ServiceStatus| status.pods[0].role == Role::Learner;
-    let copying = service.wait_for("the copy begins", learns).await.unwrap();
-    let (learner, begun) = (&copying.pods[0].member_id, Instant::now());
+    let is_learner = |status: &ServiceStatus| status.pods[0].role == Role::Learner;
+    let copying = service
+        .wait_for("the copy begins", is_learner)
+        .await
+        .unwrap();
+    let (learner, started) = (&copying.pods[0].member_id, Instant::now());
     // Wait in two halves, since a single `wait_for` times out after 300 s.
     for until in [SLOW_FOR / 2, SLOW_FOR] {
-        let is_over = |status: &ServiceStatus| !learns(status) || begun.elapsed() > until;
+        let is_over =
+            |status: &ServiceStatus| !is_learner(status) || started.elapsed() > until;
         let status = service.wait_for("time has passed", is_over).await.unwrap();
-        assert!(learns(&status), "after {:?}: {status:#?}", begun.elapsed());
+        assert!(
+            is_learner(&status),
+            "after {:?}: {status:#?}",
+            started.elapsed()
+        );
     }
 
     network.limit_peers(host, None, &root).unwrap();

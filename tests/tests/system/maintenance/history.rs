@@ -35,8 +35,8 @@ async fn start(members: u8) -> (Service, ServiceStatus, Client) {
 async fn count_interventions(service: &Service) -> (usize, usize) {
     let (_, body) = service.get("/v1/events").await.unwrap();
     let list: EventList = serde_json::from_str(&body).unwrap();
-    let count = |is_it: fn(&What) -> bool| {
-        list.events.iter().filter(|it| is_it(&it.what)).count()
+    let count = |is_counted: fn(&What) -> bool| {
+        list.events.iter().filter(|it| is_counted(&it.what)).count()
     };
     (
         count(|what| matches!(what, What::HistoryCompacted { .. })),
@@ -48,20 +48,26 @@ async fn count_interventions(service: &Service) -> (usize, usize) {
 /// misses a revision.
 async fn watch(client: &mut Client) -> JoinHandle<()> {
     let first = client.put("history/first", "", None).await.unwrap();
-    let mut seen = first.header().unwrap().revision();
+    let mut last_revision = first.header().unwrap().revision();
     let options = WatchOptions::new()
         .with_prefix()
-        .with_start_revision(seen + 1);
+        .with_start_revision(last_revision + 1);
     let mut watcher = client.watch_client().max_decoding_message_size(usize::MAX);
     let mut stream = watcher.watch("history/", Some(options)).await.unwrap();
     tokio::spawn(async move {
         loop {
             let response = stream.message().await.unwrap().unwrap();
-            assert!(!response.canceled(), "cancelled after revision {seen}");
+            assert!(
+                !response.canceled(),
+                "cancelled after revision {last_revision}"
+            );
             for pair in response.events().iter().filter_map(|event| event.kv()) {
                 let revision = pair.mod_revision();
-                assert!(revision <= seen + 1, "{revision} follows {seen}");
-                seen = revision;
+                assert!(
+                    revision <= last_revision + 1,
+                    "{revision} follows {last_revision}"
+                );
+                last_revision = revision;
                 if pair.key() == LAST_KEY.as_bytes() {
                     return;
                 }

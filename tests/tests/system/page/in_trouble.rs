@@ -73,15 +73,18 @@ async fn wait_for_next_step(
             let expected = json!({"text": line, "is_red": is_red, "buttons": buttons});
             // The script fails while the browser is between two documents, and the loop then tries
             // again.
-            let seen = browser.run(BELOW_THE_HEADLINE).await.unwrap_or(Value::Null);
+            let banner = browser.run(BELOW_THE_HEADLINE).await.unwrap_or(Value::Null);
             if line.starts_with("Next step: ")
                 && line.contains(advice)
-                && seen == expected
+                && banner == expected
             {
                 break;
             }
             let is_in_time = started.elapsed() < PATIENCE;
-            assert!(is_in_time, "{advice}, {scheme}, {width}: {seen}\n{printed}");
+            assert!(
+                is_in_time,
+                "{advice}, {scheme}, {width}: {banner}\n{printed}"
+            );
             tokio::time::sleep(2 * LOOK_AGAIN).await;
         }
         let found = browser.overflowing_elements().await.unwrap();
@@ -146,8 +149,9 @@ async fn there_are_too_few_agents(browser: &Browser, service: &Service) {
         browser.click("Show what would change").await.unwrap();
         if memory == "much" {
             browser.wait_for("Correct this first").await.unwrap();
-            let wrong = "return document.querySelectorAll('.option .mistake').length";
-            assert_eq!(browser.run(wrong).await.unwrap(), 2);
+            let count_errors =
+                "return document.querySelectorAll('.option .mistake').length";
+            assert_eq!(browser.run(count_errors).await.unwrap(), 2);
             assert_no_overflow(browser).await;
         }
     }

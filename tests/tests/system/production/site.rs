@@ -196,7 +196,7 @@ pub(crate) async fn connect(status: &ServiceStatus, tls: &TlsOptions) -> Client 
 /// index of the active one.
 pub(crate) async fn wait_for_active_scheduler(
     schedulers: &mut [Scheduler; 2],
-    within: Duration,
+    timeout: Duration,
 ) -> usize {
     let started = Instant::now();
     loop {
@@ -214,8 +214,8 @@ pub(crate) async fn wait_for_active_scheduler(
             }
         }
         assert!(
-            started.elapsed() < within,
-            "no active scheduler with a standby within {within:?}"
+            started.elapsed() < timeout,
+            "no active scheduler with a standby within {timeout:?}"
         );
         tokio::time::sleep(LOOK_AGAIN).await;
     }

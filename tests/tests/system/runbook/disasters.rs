@@ -116,13 +116,13 @@ async fn the_kept_copy_repairs_the_loss_of_the_schedulers_and_then_of_everything
     site.lose_schedulers_and_zookeeper().await;
     site.recover(&["state restore"]);
     site.hosts[0].wait_for("dcos-etcd health");
-    let testimony = witness.finish().await.unwrap();
-    testimony.check().unwrap();
+    let observations = witness.finish().await.unwrap();
+    observations.check().unwrap();
     assert_eq!(
-        (testimony.unanswered(), testimony.failed_twice()),
+        (observations.unanswered(), observations.failed_twice()),
         (0, 0),
         "{}",
-        testimony.summary()
+        observations.summary()
     );
     site.hosts[0].run("dcos-etcd pod restart etcd-0 --wait && dcos-etcd backup create");
     site.assert_clients_work(&client);

@@ -97,12 +97,12 @@ impl Host {
         self.root.join(".booting").exists()
     }
 
-    pub(super) fn path(&self, inside: &str) -> PathBuf {
-        self.root.join(inside.trim_start_matches('/'))
+    pub(super) fn path(&self, path_on_host: &str) -> PathBuf {
+        self.root.join(path_on_host.trim_start_matches('/'))
     }
 
-    pub(super) fn write(&self, inside: &str, text: &str) {
-        let path = self.path(inside);
+    pub(super) fn write(&self, path_on_host: &str, text: &str) {
+        let path = self.path(path_on_host);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, text).unwrap();
     }

@@ -14,8 +14,8 @@ fn the_v2_api_alone_chooses_an_etcd_that_outlasts_a_stop_and_other_options() {
     let shell = Shell::new(&cluster.machine);
     shell.install(&json!({"etcd": {"enable_v2": true}}));
     let before = shell.healthy(3);
-    let with_v2 = etcd_local::setup::etcd::RELEASES[0];
-    assert!(all_run(&before, with_v2), "{before:?}");
+    let version_with_v2 = etcd_local::setup::etcd::RELEASES[0];
+    assert!(all_run(&before, version_with_v2), "{before:?}");
     let key = format!(
         "{}/v2/keys/hello",
         before.pods[0].client_url.as_ref().unwrap()
@@ -56,7 +56,7 @@ fn the_v2_api_alone_chooses_an_etcd_that_outlasts_a_stop_and_other_options() {
     for key in shell.run("cat acknowledged").lines() {
         assert!(keys.lines().any(|line| line == key), "{key} is lost");
     }
-    assert!(all_run(&after, with_v2), "{after:?}");
+    assert!(all_run(&after, version_with_v2), "{after:?}");
 
     let refused = shell.output("dcos-etcd update start --set etcd.version=3.4");
     assert!(

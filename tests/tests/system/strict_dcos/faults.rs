@@ -29,11 +29,11 @@ pub(super) fn assert_contains(text: &str, parts: &[&str]) {
     }
 }
 
-/// Returns the first command between backticks in `text` that begins with `start`.
+/// Returns the first command between backticks in `text` that begins with `prefix`.
 #[track_caller]
-fn advised_command<'t>(text: &'t str, start: &str) -> &'t str {
-    let command = text.split('`').find(|part| part.starts_with(start));
-    command.unwrap_or_else(|| panic!("no `{start}` in: {text}"))
+fn advised_command<'t>(text: &'t str, prefix: &str) -> &'t str {
+    let command = text.split('`').find(|part| part.starts_with(prefix));
+    command.unwrap_or_else(|| panic!("no `{prefix}` in: {text}"))
 }
 
 impl Shell {
@@ -65,12 +65,12 @@ impl Shell {
         ));
     }
 
-    pub(super) fn wait_for_app(&self, is_wanted: impl Fn(&Value) -> bool) -> Value {
+    pub(super) fn wait_for_app(&self, is_expected: impl Fn(&Value) -> bool) -> Value {
         let line = r#"curl -sS -H "Authorization: token=$DCOS_ACS_TOKEN" $DCOS_URL/marathon/v2/apps/etcd"#;
         let app = |text: &str| {
             serde_json::from_str::<Value>(text).unwrap_or_default()["app"].take()
         };
-        app(&self.wait_for(line, |text| is_wanted(&app(text))))
+        app(&self.wait_for(line, |text| is_expected(&app(text))))
     }
 
     pub(super) fn wait_for_marathon_deployments(&self) -> Value {
@@ -198,20 +198,21 @@ fn another_zookeeper_path_is_refused_and_can_be_set_back() {
         &json!({"etcd": {"tls_enabled": true, "tls_ca_key_uri": key}}),
     ));
     let before = shell.healthy(1);
-    let (own, moved) = (cluster.zookeeper.place(), cluster.zookeeper.url("moved"));
-    for value in [moved.as_str(), ""] {
+    let (original_url, other_url) =
+        (cluster.zookeeper.place(), cluster.zookeeper.url("moved"));
+    for value in [other_url.as_str(), ""] {
         let refusal = shell.refused(&format!(
             "dcos-etcd update start --set scheduler.zookeeper={value}"
         ));
         assert_contains(&refusal, &["/dcos-service-etcd", "would start without it"]);
     }
 
-    shell.update_through_cosmos(&json!({"scheduler": {"zookeeper": moved}}));
+    shell.update_through_cosmos(&json!({"scheduler": {"zookeeper": other_url}}));
     shell.wait_for("dcos-etcd status", |status| {
         status.contains("scheduler.zookeeper has changed")
     });
     shell.run(&format!(
-        "dcos-etcd update start --set scheduler.zookeeper={own} --wait"
+        "dcos-etcd update start --set scheduler.zookeeper={original_url} --wait"
     ));
     assert_eq!(task_ids(&shell.healthy(1)), task_ids(&before));
 }

@@ -24,11 +24,11 @@ fn wait_until_well(shell: &Shell, version: &str) {
 
 #[test]
 fn a_forced_update_of_the_app_leads_back_or_on() {
-    let [earlier, ours] = VERSIONS;
+    let [previous_version, current_version] = VERSIONS;
     let cluster = StrictDcos::start("etcd-strict-refused", 3);
     let shell = Shell::new(&cluster.machine);
-    for programs in previous_release::programs() {
-        previous_release::build_package(&cluster.machine, &programs);
+    for binaries in previous_release::programs() {
+        previous_release::build_package(&cluster.machine, &binaries);
     }
     // The new scheduler refuses the second set of options, because they would scale the service in
     // to one member.
@@ -36,14 +36,14 @@ fn a_forced_update_of_the_app_leads_back_or_on() {
     shell.run(&format!(
         "echo '{accepted}' >before-upgrade.json
         echo '{refused}' >refused.json
-        dcos package install etcd --yes --app --options=before-upgrade.json --package-version={earlier}"
+        dcos package install etcd --yes --app --options=before-upgrade.json --package-version={previous_version}"
     ));
     shell.healthy(3);
     shell.run("etcdctl put key value");
 
-    for version in [earlier, ours] {
+    for version in [previous_version, current_version] {
         shell.wait_for_marathon_deployments();
-        shell.run(&render(ours, "refused.json"));
+        shell.run(&render(current_version, "refused.json"));
         shell.run("dcos marathon app update /etcd <app.json");
         shell.wait_for_app(|app| {
             app.get("lastTaskFailure")

@@ -60,16 +60,16 @@ fn backups_outlast_a_restore_updates_and_kills() {
         &json!({"service": {"user": "nobody"}}),
     );
     shell.run("etcdctl put key old");
-    let first = shell.create_backup();
+    let first_backup = shell.create_backup();
     shell.run(&format!(
-        "etcdctl put key new; dcos-etcd restore {first} --yes --wait"
+        "etcdctl put key new; dcos-etcd restore {first_backup} --yes --wait"
     ));
     let safety_pin = |overview: &BackupOverview| {
         let mut pins = overview.pins.iter();
         pins.find(|pin| pin.reason == PinReason::SafetyBackup)
             .map(|pin| pin.backup.clone())
     };
-    let safety =
+    let safety_backup =
         safety_pin(&shell.wait_for_backups(|overview| safety_pin(overview).is_some()))
             .unwrap();
     shell.wait_for_replaced_copies(1);
@@ -94,25 +94,25 @@ fn backups_outlast_a_restore_updates_and_kills() {
     ] {
         shell.restart_by_update(option);
     }
-    let last = shell.create_backup();
+    let last_backup = shell.create_backup();
     shell.run(KILL_SCHEDULER);
 
     let overview = shell.wait_for_backups(|overview| {
-        [&first, &safety, &last]
+        [&first_backup, &safety_backup, &last_backup]
             .iter()
             .all(|id| is_in_current_store(overview, id))
     });
-    assert_eq!(safety_pin(&overview).as_ref(), Some(&safety));
+    assert_eq!(safety_pin(&overview).as_ref(), Some(&safety_backup));
     assert_eq!(
         shell
-            .run(&format!("dcos-etcd backup get {first} key"))
+            .run(&format!("dcos-etcd backup get {first_backup} key"))
             .trim(),
         "old"
     );
     shell.wait_for_replaced_copies(1);
-    shell.run(&format!("dcos-etcd backup unpin {safety}"));
+    shell.run(&format!("dcos-etcd backup unpin {safety_backup}"));
     shell.wait_for_replaced_copies(0);
-    shell.run(&format!("dcos-etcd restore {safety} --yes --wait"));
+    shell.run(&format!("dcos-etcd restore {safety_backup} --yes --wait"));
     assert_contains(&shell.run("etcdctl get key"), &["new"]);
     let doctor = shell.output("dcos-etcd doctor --json").stdout;
     let doctor = String::from_utf8_lossy(&doctor);
@@ -126,20 +126,20 @@ fn backups_outlast_a_restore_updates_and_kills() {
 
 #[test]
 fn an_upgrade_from_the_previous_release_keeps_its_backups() {
-    let [earlier, ours] = VERSIONS;
+    let [previous_version, current_version] = VERSIONS;
     let cluster = StrictDcos::start("etcd-strict-upgrade", 1);
     let shell = Shell::new(&cluster.machine);
-    let programs = previous_release::programs();
-    for programs in &programs {
-        previous_release::build_package(&cluster.machine, programs);
+    let binaries = previous_release::programs();
+    for binaries in &binaries {
+        previous_release::build_package(&cluster.machine, binaries);
     }
     let options = json!({"node": {"count": 1}});
     shell.run(&format!(
         "echo '{options}' >options.json
-        dcos package install etcd --yes --app --options=options.json --package-version={earlier}"
+        dcos package install etcd --yes --app --options=options.json --package-version={previous_version}"
     ));
     shell.healthy(1);
-    let previous_cli = programs[0].join("dcos-etcd");
+    let previous_cli = binaries[0].join("dcos-etcd");
     let previous_cli = previous_cli.display();
     let ids = ["first", "second"].map(|value| {
         shell.run(&format!("etcdctl put key {value}"));
@@ -149,12 +149,12 @@ fn an_upgrade_from_the_previous_release_keeps_its_backups() {
     shell.wait_for_marathon_deployments();
     shell.run(&format!(
         "{previous_cli} describe >options.json
-        dcos package describe etcd --package-version={ours} --app --render --options=options.json >app.json
+        dcos package describe etcd --package-version={current_version} --app --render --options=options.json >app.json
         dcos marathon app update /etcd <app.json"
     ));
     shell.wait_for("dcos-etcd status --json", |text| {
         serde_json::from_str(text).is_ok_and(|status: ServiceStatus| {
-            status.version == ours && previous_release::is_well(&status)
+            status.version == current_version && previous_release::is_well(&status)
         })
     });
 
@@ -197,14 +197,14 @@ fn an_agent_that_refuses_or_has_lost_the_sandbox_causes_a_backup() {
         &json!({"backup": {"schedule": "", "verify": false}}),
     );
     shell.run("etcdctl put key saved");
-    let lost = shell.create_backup();
+    let lost_backup = shell.create_backup();
     let denial = cluster.machine.root().join("deny-sandbox-access");
     fs::write(&denial, "").unwrap();
     shell.restart_by_update("service.log_level=debug");
     let status = shell.wait_for("dcos-etcd status", |status| {
         status.contains("access_sandboxes")
     });
-    assert_contains(&status, &[&lost, "dcos:mesos:agent:sandbox:app_id"]);
+    assert_contains(&status, &[&lost_backup, "dcos:mesos:agent:sandbox:app_id"]);
     let overview = shell.wait_for_backups(|overview| {
         overview
             .list
@@ -217,9 +217,9 @@ fn an_agent_that_refuses_or_has_lost_the_sandbox_causes_a_backup() {
         "an empty schedule means never"
     );
 
-    shell.run(&format!("rm -r $(ls -d .local/services/etcd/runs/*/state/backups/*/*/{lost} | sed 's,/state/.*,,')"));
+    shell.run(&format!("rm -r $(ls -d .local/services/etcd/runs/*/state/backups/*/*/{lost_backup} | sed 's,/state/.*,,')"));
     shell.wait_for("dcos-etcd events", |events| {
-        events.contains(&format!("these backups are lost: {lost}"))
+        events.contains(&format!("these backups are lost: {lost_backup}"))
     });
     shell.wait_for("dcos-etcd status", |status| !status.contains("sandbox"));
     assert_eq!(shell.run("dcos-etcd backup get latest key").trim(), "saved");

@@ -88,10 +88,11 @@ fn common_mistakes(shell: &Shell, server: SocketAddr) -> Vec<Mistake> {
 
 fn with_and_without_tls(mistakes: Vec<Mistake>) -> Vec<Mistake> {
     let mut all = Vec::new();
-    for alone in mistakes {
-        let with_tls = merged(json!({"etcd": {"tls_enabled": true}}), &alone.options);
-        all.push(mistake(with_tls, alone.message));
-        all.push(alone);
+    for without_tls in mistakes {
+        let with_tls =
+            merged(json!({"etcd": {"tls_enabled": true}}), &without_tls.options);
+        all.push(mistake(with_tls, without_tls.message));
+        all.push(without_tls);
     }
     all
 }
@@ -161,8 +162,8 @@ fn they_restart_no_member_after_marathon_has_restarted_the_scheduler() {
     let server = start_server(&runtime);
     let cluster = StrictDcos::start("etcd-strict-wrong-files", 3);
     let shell = Shell::new(&cluster.machine);
-    let good = json!({"etcd": {"tls_enabled": false, "tls_ca_key_uri": format!("http://{server}/key")}});
-    shell.install(&good);
+    let valid_options = json!({"etcd": {"tls_enabled": false, "tls_ca_key_uri": format!("http://{server}/key")}});
+    shell.install(&valid_options);
     let before = shell.healthy(3);
     write_files(&shell);
 
@@ -176,7 +177,7 @@ fn they_restart_no_member_after_marathon_has_restarted_the_scheduler() {
     let own_ca = |certificate: &str, key: &str| json!({"etcd": {"tls_enabled": true, "tls_ca_certificate": path(certificate), "tls_ca_key": path(key)}});
     let revert = || {
         shell.wait_for_marathon_deployments();
-        shell.send_to_cosmos(&good, true);
+        shell.send_to_cosmos(&valid_options, true);
         shell.wait_for_marathon_deployments();
     };
     let mut mistakes = common_mistakes(&shell, server);

@@ -13,8 +13,11 @@ pub(crate) enum Expected {
     Argument(&'static str),
     /// Each member has a new ID.
     Replaced,
+    /// The cluster has this many members.
     Members(usize),
+    /// Authentication is enabled or disabled.
     Authentication(bool),
+    /// `root` can log in with the new password.
     RootPassword,
 }
 

@@ -47,15 +47,16 @@ impl Operator {
 /// Upgrades to a made-up later package version that allows a downgrade, and downgrades again. Both
 /// versions have the binaries of this build, so no member restarts.
 pub(super) async fn upgrade_and_downgrade(operator: &Operator) {
-    let (ours, later) = (VERSIONS[1], "99.0.0");
+    let (current_version, later_version) = (VERSIONS[1], "99.0.0");
     let releases = operator.repository().join("packages/E/etcd");
-    let [from, to] =
-        [ours, later].map(|it| releases.join(release_version(it).to_string()));
+    let [from, to] = [current_version, later_version]
+        .map(|it| releases.join(release_version(it).to_string()));
     fs::rename(from, &to).unwrap();
     let package = fs::read_to_string(to.join("package.json")).unwrap();
     let mut package: serde_json::Value = serde_json::from_str(&package).unwrap();
-    package["version"] = json!(later);
-    (package["upgradesFrom"], package["downgradesTo"]) = (json!([ours]), json!([ours]));
+    package["version"] = json!(later_version);
+    (package["upgradesFrom"], package["downgradesTo"]) =
+        (json!([current_version]), json!([current_version]));
     fs::write(to.join("package.json"), package.to_string()).unwrap();
     previous_release::build_package(
         &operator.machine,
@@ -63,7 +64,9 @@ pub(super) async fn upgrade_and_downgrade(operator: &Operator) {
     );
 
     let before = operator.status().await;
-    for (version, direction) in [(later, "upgraded"), (ours, "downgraded")] {
+    for (version, direction) in
+        [(later_version, "upgraded"), (current_version, "downgraded")]
+    {
         let after = operator
             .change_package_version(version, direction, &before)
             .await;
@@ -80,19 +83,20 @@ pub(super) async fn upgrade_and_downgrade(operator: &Operator) {
 /// last.
 #[tokio::test]
 async fn from_the_previous_release() {
-    let [earlier, ours] = VERSIONS;
+    let [previous_version, current_version] = VERSIONS;
     let operator = Operator::new("etcd-dcos-versions", &json!({"node": {"count": 1}}));
     operator.says("package uninstall etcd --yes", &[]).await;
     operator.wait_until_gone().await;
-    for programs in previous_release::programs() {
-        previous_release::build_package(&operator.machine, &programs);
+    for binaries in previous_release::programs() {
+        previous_release::build_package(&operator.machine, &binaries);
     }
     operator
         .says("package describe etcd --package-versions", &VERSIONS)
         .await;
     let options =
         operator.file("set.json", &json!({"etcd": {"heartbeat_interval": 120}}));
-    let install = format!("package install etcd --yes --package-version={earlier}");
+    let install =
+        format!("package install etcd --yes --package-version={previous_version}");
     operator
         .says(&format!("{install} --options={options}"), &[])
         .await;
@@ -100,61 +104,62 @@ async fn from_the_previous_release() {
         .says("etcd plan watch deploy --for 300", &["COMPLETE"])
         .await;
     let before = operator.status().await;
-    assert_eq!(before.version, earlier);
+    assert_eq!(before.version, previous_version);
     etcd::put(&before, "key", "value").await.unwrap();
 
     let witness = Witness::start(&before).await.unwrap();
     let after = operator
-        .change_package_version(ours, "upgraded", &before)
+        .change_package_version(current_version, "upgraded", &before)
         .await;
     let tasks = task_ids(&before);
     assert!(task_ids(&after).iter().all(|it| !tasks.contains(it)));
-    let mixed = format!("dcos-etcd {earlier}\nscheduler {ours}\n");
+    let mixed = format!("dcos-etcd {previous_version}\nscheduler {current_version}\n");
     operator.says("etcd version", &[&mixed]).await;
-    let cli = format!("package install etcd --yes --cli --package-version={ours}");
+    let cli =
+        format!("package install etcd --yes --cli --package-version={current_version}");
     operator.says(&cli, &[]).await;
-    let both = format!("dcos-etcd {ours}\nscheduler {ours}\n");
+    let both = format!("dcos-etcd {current_version}\nscheduler {current_version}\n");
     operator.says("etcd version", &[&both]).await;
     // `config target` shows the options that the scheduler uses, as opposed to those that DC/OS has
     // stored.
     let heartbeat = r#""ETCD_HEARTBEAT_INTERVAL": "120""#;
     operator.says("etcd config target", &[heartbeat]).await;
 
-    let downgrade = format!("etcd update start --package-version={earlier}");
+    let downgrade = format!("etcd update start --package-version={previous_version}");
     let refused = operator.dcos.run(&downgrade).await.unwrap();
     assert_ne!(refused.code, 0, "{refused:?}");
-    assert_eq!(operator.status().await.version, ours);
-    let testimony = witness.finish().await.unwrap();
-    println!("{}", testimony.summary());
-    testimony.check().unwrap();
+    assert_eq!(operator.status().await.version, current_version);
+    let observations = witness.finish().await.unwrap();
+    println!("{}", observations.summary());
+    observations.check().unwrap();
     let kept = etcd::get(&after, "key").await.unwrap();
     assert_eq!(kept.as_deref(), Some("value"));
 }
 
 #[tokio::test]
 async fn new_defaults_apply_unless_the_upgrade_sets_the_option() {
-    let [earlier, ours] = ["1.7.0", VERSIONS[1]];
+    let [previous_version, current_version] = ["1.7.0", VERSIONS[1]];
     let one_member = json!({"node": {"count": 1}});
     let operator = Operator::new("etcd-dcos-defaults", &one_member);
     operator.says("package uninstall etcd --yes", &[]).await;
     operator.wait_until_gone().await;
-    for programs in previous_release::programs_from_1_7_0() {
-        previous_release::build_package(&operator.machine, &programs);
+    for binaries in previous_release::programs_from_1_7_0() {
+        previous_release::build_package(&operator.machine, &binaries);
     }
     let options = operator.file("set.json", &one_member);
     for line in [
         format!(
-            "package install etcd --yes --package-version={earlier} --options={options}"
+            "package install etcd --yes --package-version={previous_version} --options={options}"
         ),
         "etcd plan watch deploy --for 300".to_owned(),
-        format!("package install etcd --yes --cli --package-version={ours}"),
+        format!("package install etcd --yes --cli --package-version={current_version}"),
         format!(
-            "etcd update start --package-version={ours} --set etcd.reclaim_history=false --wait"
+            "etcd update start --package-version={current_version} --set etcd.reclaim_history=false --wait"
         ),
     ] {
         operator.says(&line, &[]).await;
     }
-    assert_eq!(operator.status().await.version, ours);
+    assert_eq!(operator.status().await.version, current_version);
     let url = operator.machine.variable("DCOS_URL").unwrap();
     let token = operator.machine.variable("DCOS_ACS_TOKEN").unwrap();
     let get = async |path: &str| {
@@ -167,7 +172,7 @@ async fn new_defaults_apply_unless_the_upgrade_sets_the_option() {
     };
     let master = operator.machine.variable("MESOS_MASTER").unwrap();
     previous_release::assert_new_defaults(&master, &get("events").await).await;
-    let in_force: serde_json::Value =
+    let target_options: serde_json::Value =
         serde_json::from_str(&get("configurations/target/options").await).unwrap();
-    assert_eq!(in_force["options"]["etcd"]["reclaim_history"], false);
+    assert_eq!(target_options["options"]["etcd"]["reclaim_history"], false);
 }
