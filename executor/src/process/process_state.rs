@@ -14,19 +14,21 @@ const SAMPLED_AGAIN_AFTER: Duration = Duration::from_millis(500);
 
 /// Returns why the process is stuck, or `None` if it is running or has exited. If a thread looks
 /// stuck, this blocks for `SAMPLED_AGAIN_AFTER` to confirm it.
-pub(crate) fn of(process: u32) -> Option<ProcessState> {
-    let first = blocked_threads(process);
-    if first.is_empty() {
+pub(crate) fn of(pid: u32) -> Option<ProcessState> {
+    let first_sample = blocked_threads(pid);
+    if first_sample.is_empty() {
         return None;
     }
     std::thread::sleep(SAMPLED_AGAIN_AFTER);
-    blocked_threads(process)
+    blocked_threads(pid)
         .into_iter()
-        .find_map(|(thread, state)| (first.get(&thread) == Some(&state)).then_some(state))
+        .find_map(|(thread, state)| {
+            (first_sample.get(&thread) == Some(&state)).then_some(state)
+        })
 }
 
-fn blocked_threads(process: u32) -> BTreeMap<OsString, ProcessState> {
-    let threads = fs::read_dir(format!("/proc/{process}/task"));
+fn blocked_threads(pid: u32) -> BTreeMap<OsString, ProcessState> {
+    let threads = fs::read_dir(format!("/proc/{pid}/task"));
     let blocked = |thread: fs::DirEntry| {
         let stat = fs::read_to_string(thread.path().join("stat")).ok()?;
         // proc_pid_stat(5): the state follows the name, which is in parentheses.

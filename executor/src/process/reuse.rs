@@ -30,6 +30,7 @@ fn stamp(path: &Path) -> Stamp {
     Some((file.ino(), file.mode(), file.modified().ok()?))
 }
 
+/// The state of this sandbox's binaries when they were verified, and the offer to reuse them.
 pub(crate) struct Inventory {
     stamps: Vec<(Stamp, PathBuf)>,
     offer: JoinHandle<Option<ReusableBinaries>>,
@@ -61,13 +62,13 @@ impl Inventory {
                 let _ = tokio::time::timeout(HASH_AFTER, delayed).await;
                 for name in ETCD_FILES {
                     if let Ok(file) = File::open(directory.join(name)) {
-                        let sum =
+                        let digest =
                             spawn_blocking(move || checksum(&file)).await.ok()?.ok()?;
                         if *offer
                             .checksums
                             .entry(name.to_owned())
-                            .or_insert(sum.clone())
-                            != sum
+                            .or_insert(digest.clone())
+                            != digest
                         {
                             tracing::warn!(
                                 name,

@@ -80,10 +80,10 @@ pub(crate) async fn run(
 }
 
 /// Polls the operator-provided certificate files, and returns when the result of their validation
-/// differs from `known`, which it updates. Never returns if there are no such files.
+/// differs from `last_error`, which it updates. Never returns if there are no such files.
 async fn certificate_change(
     spec: Option<&LaunchSpec>,
-    known: &mut Option<CertificateError>,
+    last_error: &mut Option<CertificateError>,
 ) {
     let spec = spec.filter(|spec| spec.tls.has_certificates());
     while let Some(spec) = spec
@@ -93,10 +93,10 @@ async fn certificate_change(
         let check = tokio::task::spawn_blocking(move || {
             certificate_check::validate(&files, &host).err()
         });
-        if let Ok(found) = check.await
-            && found != *known
+        if let Ok(error) = check.await
+            && error != *last_error
         {
-            *known = found;
+            *last_error = error;
             return;
         }
         sleep(CERTIFICATE_INTERVAL).await;

@@ -121,19 +121,23 @@ pub(crate) fn set_aside_for_export(
 /// Returns the set-aside directory whose marker equals `copy` and that has a database.
 pub(crate) fn find(data: &Path, copy: &KeptData) -> Option<PathBuf> {
     let mut directories = volume::directories_set_aside(data).ok()?.into_iter();
-    directories.rfind(|aside| {
-        read(aside).is_ok_and(|kept| kept == Some(*copy))
-            && aside.join(volume::DATABASE).is_file()
+    directories.rfind(|set_aside_dir| {
+        read(set_aside_dir).is_ok_and(|kept| kept == Some(*copy))
+            && set_aside_dir.join(volume::DATABASE).is_file()
     })
 }
 
 /// Whether the database in a set-aside directory must be exported without its WAL, because the WAL
 /// is missing, or its readable part ends before the database's last applied entry.
-pub(crate) fn is_database_only(aside: &Path) -> bool {
-    let kept = read(aside).ok().flatten().filter(|kept| kept.lacks_wal);
-    lacks_wal(aside).unwrap_or(false)
+pub(crate) fn is_database_only(set_aside_dir: &Path) -> bool {
+    let kept = read(set_aside_dir)
+        .ok()
+        .flatten()
+        .filter(|kept| kept.lacks_wal);
+    lacks_wal(set_aside_dir).unwrap_or(false)
         || kept.is_some_and(|kept| {
-            etcd_admin::log_end(aside).is_ok_and(|wal| wal.index < kept.log_end.index)
+            etcd_admin::log_end(set_aside_dir)
+                .is_ok_and(|wal| wal.index < kept.log_end.index)
         })
 }
 
@@ -143,22 +147,22 @@ pub(crate) fn lacks_wal(data: &Path) -> io::Result<bool> {
 
 /// Writes the marker file that protects a set-aside directory from deletion. Call this before
 /// moving the data there.
-pub(crate) fn mark(aside: &Path, kept: &KeptData) -> io::Result<()> {
-    let new = aside.join(format!("{MARKER}.new"));
+pub(crate) fn mark(set_aside_dir: &Path, kept: &KeptData) -> io::Result<()> {
+    let new = set_aside_dir.join(format!("{MARKER}.new"));
     files::write_synced(&new, &serde_json::to_vec(kept)?)?;
-    files::rename(&new, &aside.join(MARKER))?;
-    files::sync_directory(aside)
+    files::rename(&new, &set_aside_dir.join(MARKER))?;
+    files::sync_directory(set_aside_dir)
 }
 
 /// Whether a set-aside directory has a marker, and so must not be deleted. Also returns `true` if
 /// that cannot be determined.
-pub(crate) fn is_kept(aside: &Path) -> bool {
-    aside.join(MARKER).try_exists().unwrap_or(true)
+pub(crate) fn is_kept(set_aside_dir: &Path) -> bool {
+    set_aside_dir.join(MARKER).try_exists().unwrap_or(true)
 }
 
 /// Reads the marker of a set-aside directory, or returns `None` if there is no marker.
-pub(crate) fn read(aside: &Path) -> io::Result<Option<KeptData>> {
-    let marker = aside.join(MARKER);
+pub(crate) fn read(set_aside_dir: &Path) -> io::Result<Option<KeptData>> {
+    let marker = set_aside_dir.join(MARKER);
     match files::read(&marker) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         text => Ok(Some(
@@ -168,6 +172,6 @@ pub(crate) fn read(aside: &Path) -> io::Result<Option<KeptData>> {
 }
 
 /// Removes the marker, so that the directory is cleaned up like any other set-aside data.
-pub(crate) fn release(aside: &Path) -> io::Result<()> {
-    files::remove_file(&aside.join(MARKER))
+pub(crate) fn release(set_aside_dir: &Path) -> io::Result<()> {
+    files::remove_file(&set_aside_dir.join(MARKER))
 }

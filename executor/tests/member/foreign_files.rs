@@ -33,16 +33,16 @@ fn start_unprivileged(sandbox: &Sandbox, spec: &LaunchSpec) -> Executor {
     if !rustix::process::geteuid().is_root() {
         return Executor::start(sandbox, spec);
     }
-    let dropped = "-dac_override,-dac_read_search";
+    let dropped_caps = "-dac_override,-dac_read_search";
     let script = format!(
-        "#!/bin/sh\nexec setpriv --inh-caps={dropped} --bounding-set={dropped} '{}' \"$@\"",
+        "#!/bin/sh\nexec setpriv --inh-caps={dropped_caps} --bounding-set={dropped_caps} '{}' \"$@\"",
         env!("CARGO_BIN_EXE_etcd-executor")
     );
-    let program = sandbox.path().join("unprivileged");
-    etcd_launch::write_executable(&program, script).unwrap();
+    let wrapper = sandbox.path().join("unprivileged");
+    etcd_launch::write_executable(&wrapper, script).unwrap();
     let log = sandbox.path().join("stderr");
     fs::File::create(&log).unwrap();
-    Executor::start_with(sandbox, spec, &program, &log)
+    Executor::start_with(sandbox, spec, &wrapper, &log)
 }
 
 #[test]

@@ -30,10 +30,10 @@ fn seeded() -> Rng {
 fn etcd_3_5_gets_the_database_that_etcdutl_makes() {
     // This snapshot was made by `snapshots::random` with etcd 3.4. It is checked in because only
     // the long test tier installs that version.
-    let mut of_3_4 = Vec::new();
+    let mut snapshot_3_4 = Vec::new();
     let mut packed = GzDecoder::new(&include_bytes!("snapshot-of-3.4.db.gz")[..]);
-    packed.read_to_end(&mut of_3_4).unwrap();
-    compare_each_source(5, |_| of_3_4);
+    packed.read_to_end(&mut snapshot_3_4).unwrap();
+    compare_each_source(5, |_| snapshot_3_4);
 }
 
 #[test]
@@ -46,10 +46,13 @@ fn etcd_3_7_gets_the_database_that_etcdutl_makes() {
     compare_each_source(7, |rng| snapshots::random(&etcd_of_minor(6), 4096, rng));
 }
 
-fn compare_each_source(minor: u16, of_previous_minor: impl FnOnce(&mut Rng) -> Vec<u8>) {
+fn compare_each_source(
+    minor: u16,
+    snapshot_of_previous_minor: impl FnOnce(&mut Rng) -> Vec<u8>,
+) {
     let (binaries, mut rng) = (etcd_of_minor(minor), seeded());
     rng.seed(rng.get_seed() * 10 + u64::from(minor));
-    compare(&binaries, &of_previous_minor(&mut rng), &mut rng);
+    compare(&binaries, &snapshot_of_previous_minor(&mut rng), &mut rng);
     for page_size in PAGE_SIZES {
         let snapshot = snapshots::random(&binaries, page_size, &mut rng);
         compare(&binaries, &snapshot, &mut rng);

@@ -32,16 +32,17 @@ struct Cluster {
 
 impl Cluster {
     fn new(binaries: &Path) -> Self {
-        let [leader, learner, front] = [(); 3].map(|()| Sandbox::with_etcd(binaries));
+        let [leader, learner, proxy_sandbox] =
+            [(); 3].map(|()| Sandbox::with_etcd(binaries));
         let mut spec = leader.spec("late-learner");
         spec.tuning.snapshot_count = 100;
         let leader_executor = Executor::answering(&leader, &spec);
         let runtime = Runtime::new().unwrap();
         runtime.block_on(fill(&leader));
 
-        let mut learner_spec = leader.add_member(&spec, &front, true);
+        let mut learner_spec = leader.add_member(&spec, &proxy_sandbox, true);
         learner_spec.listen_host = Some(learner.host().to_string());
-        let proxy = SnapshotProxy::start(&runtime, front.host(), learner.host());
+        let proxy = SnapshotProxy::start(&runtime, proxy_sandbox.host(), learner.host());
         Cluster {
             _leader_executor: leader_executor,
             leader,
@@ -53,7 +54,7 @@ impl Cluster {
     }
 
     /// Starts the learner, and lets a snapshot through only once that has its announcement.
-    fn start_late_learner(&self, transfer_takes: Duration) -> Executor {
+    fn start_late_learner(&self, transfer_duration: Duration) -> Executor {
         let executor = Executor::start(&self.learner, &self.learner_spec);
         let name = self.learner_spec.pod.task_name();
         wait_until("the leader has applied the learner's announcement", || {
@@ -62,7 +63,7 @@ impl Cluster {
                 list.members().iter().any(|member| member.name() == name)
             })
         });
-        self.proxy.allow_snapshots(transfer_takes);
+        self.proxy.allow_snapshots(transfer_duration);
         executor
     }
 

@@ -32,9 +32,13 @@ struct Permission {
 }
 
 impl SnapshotProxy {
-    pub(crate) fn start(runtime: &Runtime, front: Ipv4Addr, member: Ipv4Addr) -> Self {
+    pub(crate) fn start(
+        runtime: &Runtime,
+        listen_address: Ipv4Addr,
+        member: Ipv4Addr,
+    ) -> Self {
         let listener = runtime
-            .block_on(TcpListener::bind((front, PEER_PORT)))
+            .block_on(TcpListener::bind((listen_address, PEER_PORT)))
             .unwrap();
         let permission = Arc::new(OnceLock::new());
         let shared = Arc::clone(&permission);

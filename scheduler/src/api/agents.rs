@@ -29,7 +29,7 @@ async fn list(_: Authorized<ListAgents>, State(state): State<ApiState>) -> Respo
 /// Returns every agent on which the service has a pod or a volume, sorted by hostname.
 pub(crate) fn agents(published: &Published) -> Vec<Agent> {
     let persisted = &published.state;
-    let mut found: BTreeMap<(&Hostname, &AgentId), Agent> = BTreeMap::new();
+    let mut agents_by_host: BTreeMap<(&Hostname, &AgentId), Agent> = BTreeMap::new();
     let pods = persisted.slots().iter();
     let in_use = pods.filter_map(|(pod, it)| Some((pod, it.placement()?, None)));
     let kept = persisted.left_volumes().iter().map(|old| {
@@ -41,7 +41,7 @@ pub(crate) fn agents(published: &Published) -> Vec<Agent> {
     });
     for (pod, placement, kept_because) in in_use.chain(kept) {
         let key = (&placement.hostname, &placement.agent_id);
-        let agent = found
+        let agent = agents_by_host
             .entry(key)
             .or_insert_with(|| agent_without_pods(published, placement));
         if kept_because.is_none() {
@@ -58,7 +58,7 @@ pub(crate) fn agents(published: &Published) -> Vec<Agent> {
             kept_because,
         });
     }
-    found.into_values().collect()
+    agents_by_host.into_values().collect()
 }
 
 fn agent_without_pods(published: &Published, placement: &Placement) -> Agent {

@@ -47,19 +47,20 @@ async fn authorize(
     let Query(query) =
         Query::<Pairs>::try_from_uri(&parts.uri).map_err(IntoResponse::into_response)?;
 
-    let mut known: Vec<&str> = describe().iter().map(|field| field.name).collect();
-    known.retain(|name| !route.has_in_path(name));
+    let mut known_names: Vec<&str> = describe().iter().map(|field| field.name).collect();
+    known_names.retain(|name| !route.has_in_path(name));
     for (name, value) in query {
-        if known.contains(&name.as_str()) {
+        if known_names.contains(&name.as_str()) {
             values.push((name, value));
         } else if route.method != Method::Get {
-            let known = if known.is_empty() {
+            let known_names = if known_names.is_empty() {
                 "none".to_owned()
             } else {
-                known.join(", ")
+                known_names.join(", ")
             };
-            let why =
-                format!("Unknown query parameter {name:?}: this operation takes {known}");
+            let why = format!(
+                "Unknown query parameter {name:?}: this operation takes {known_names}"
+            );
             return Err(bad_request(route, &why));
         }
     }

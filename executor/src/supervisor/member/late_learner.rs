@@ -69,13 +69,13 @@ fn restart_is_quicker(
 ) -> bool {
     // A learner that is not late gets its announcement with the first entries after the snapshot.
     // It has to connect to the leader again for those, and to answer a heartbeat.
-    let first_entries_take = 2 * Duration::from_millis(tuning.heartbeat_interval_ms);
-    if now < snapshot.applied_at + first_entries_take {
+    let first_entries_delay = 2 * Duration::from_millis(tuning.heartbeat_interval_ms);
+    if now < snapshot.applied_at + first_entries_delay {
         return false;
     }
     // A restart repeats all work so far, except for the transfer.
-    let restart_takes = (snapshot.arrival_began - started) + snapshot.applying_took;
-    now + SILENT_FOR + restart_takes < started + request_timeout(tuning)
+    let restart_duration = (snapshot.arrival_began - started) + snapshot.applying_took;
+    now + SILENT_FOR + restart_duration < started + request_timeout(tuning)
 }
 
 #[cfg(test)]

@@ -26,12 +26,12 @@ impl<R: Reporter> Member<'_, R> {
     /// time slot only if the kernel is about to kill it for lack of memory.
     pub(super) async fn wait_until_memory_requires_restart(
         &self,
-        kept: KeptEntries,
+        entry_limits: KeptEntries,
         client: &MemberClient,
     ) -> Duration {
         let in_time_slot = async {
             let why = tokio::select! {
-                () = kept.wait_until_too_many(self.data(), self.version, &self.spec.tuning) => {
+                () = entry_limits.wait_until_too_many(self.data(), self.version, &self.spec.tuning) => {
                     "clients write large values; starting etcd again with fewer entries in memory"
                 }
                 () = wait_until_log_fills_memory(self.data()) => {

@@ -30,11 +30,11 @@ impl<R: Reporter> Member<'_, R> {
         let mut deadline = Instant::now() + grace;
         // This runs on another thread, since a disk that hangs must not delay the stop.
         let data = self.data().to_owned();
-        let held = tokio::task::spawn_blocking(move || wal_reserve::hold(&data));
-        let _ = timeout(RESERVATION_TIMEOUT, held).await;
+        let reservation = tokio::task::spawn_blocking(move || wal_reserve::hold(&data));
+        let _ = timeout(RESERVATION_TIMEOUT, reservation).await;
         etcd.terminate();
         loop {
-            let shortened = async {
+            let next_request = async {
                 // No more requests can come, so the deadline stays.
                 if requests.changed().await.is_err() {
                     std::future::pending::<()>().await;
@@ -49,8 +49,8 @@ impl<R: Reporter> Member<'_, R> {
                     return EtcdEnd { exit, ..etcd.ended().await };
                 }
                 () = sleep_until(deadline) => break,
-                asked = shortened => if let Some(asked) = asked {
-                    deadline = deadline.min(Instant::now() + asked.grace);
+                request = next_request => if let Some(request) = request {
+                    deadline = deadline.min(Instant::now() + request.grace);
                 },
             }
         }

@@ -33,11 +33,11 @@ impl<R: Reporter> Member<'_, R> {
     /// Returns what is currently known about the history of the volume. The launch spec only
     /// describes the time before the launch, so its history is adjusted once etcd has been started.
     fn history(&self) -> DataHistory {
-        let before = self.spec.history.clone();
+        let at_launch = self.spec.history.clone();
         DataHistory {
-            was_started: before.was_started || self.has_started,
-            superseded_can_go: before.superseded_can_go && !self.has_started,
-            ..before
+            was_started: at_launch.was_started || self.has_started,
+            superseded_can_go: at_launch.superseded_can_go && !self.has_started,
+            ..at_launch
         }
     }
 
@@ -73,8 +73,9 @@ impl<R: Reporter> Member<'_, R> {
                     if !self.stage_backup().await? {
                         return Ok(false);
                     }
-                    let kept = kept_data::required_marker(self.spec, self.data(), owner)?;
-                    let aside = volume::set_aside(self.data(), &owner, kept)?;
+                    let marker =
+                        kept_data::required_marker(self.spec, self.data(), owner)?;
+                    let aside = volume::set_aside(self.data(), &owner, marker)?;
                     tracing::warn!(aside = %aside.display(), "set aside the data of a former member");
                     wal_reserve::remove_spare_files(&aside);
                     let is_failed_restore = self.spec.reseed_from.is_some_and(|source| {
@@ -82,7 +83,7 @@ impl<R: Reporter> Member<'_, R> {
                             && source.cluster_id != owner.cluster_id
                     });
                     if is_failed_restore
-                        && kept.is_none()
+                        && marker.is_none()
                         && !volume::is_marked_initialized(&aside)
                     {
                         // Delete the data of a failed restore. Its cluster never had a leader or a
@@ -211,7 +212,7 @@ impl<R: Reporter> Member<'_, R> {
             return Ok(false);
         }
         let (data, limit) = (self.data(), history.volume_bytes);
-        let needed = match self.spec.restored_bytes {
+        let needed_on_volume = match self.spec.restored_bytes {
             0 => 0,
             database => restore_bytes(database, 1, true),
         };
@@ -222,17 +223,17 @@ impl<R: Reporter> Member<'_, R> {
         } else {
             volume_room::copies_of_snapshot(self.directories)?
         };
-        let is_kept = volume::directories_set_aside(data)?
+        let has_protected_data = volume::directories_set_aside(data)?
             .iter()
             .any(|it| kept_data::is_kept(it));
-        volume::make_room(data, limit, needed, copies)?;
-        if !is_kept {
+        volume::make_room(data, limit, needed_on_volume, copies)?;
+        if !has_protected_data {
             wal_reserve::release(data);
         }
-        let on_disk = restore_bytes(self.spec.restored_bytes, copies, true);
-        let is_short = volume::free_space(data, limit, 1)? < needed
-            || volume::free_space(data, 0, 1)? < on_disk;
-        Ok(is_kept && needed > 0 && is_short)
+        let needed_on_disk = restore_bytes(self.spec.restored_bytes, copies, true);
+        let is_short = volume::free_space(data, limit, 1)? < needed_on_volume
+            || volume::free_space(data, 0, 1)? < needed_on_disk;
+        Ok(has_protected_data && needed_on_volume > 0 && is_short)
     }
 
     /// Deletes the restore data that an earlier executor has staged. Does nothing once etcd has

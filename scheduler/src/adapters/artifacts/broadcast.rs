@@ -53,7 +53,7 @@ impl Broadcaster {
         expected: usize,
         archive: BoxStream<'static, Result<Bytes, StoreError>>,
     ) -> Result<(String, impl Stream<Item = io::Result<Bytes>> + use<>), SealError> {
-        let (subscriber, mut pieces) = mpsc::channel(BUFFERED_PIECES);
+        let (subscriber, mut chunks) = mpsc::channel(BUFFERED_PIECES);
         let mut pending = self.0.lock();
         let sealed_key = if let Some(pending) = pending.as_ref()
             && pending.path == request.path
@@ -61,12 +61,12 @@ impl Broadcaster {
         {
             pending.key.seal_for(request)?
         } else {
-            let (key, header, sealing) = StreamKey::generate(&request.path)?;
+            let (key, header, encryptor) = StreamKey::generate(&request.path)?;
             let sealed_key = key.seal_for(request)?;
             let (subscribers, joining) = mpsc::unbounded_channel();
             spawn_detached(async move {
                 let subscribers = gather(subscriber, joining, expected).await;
-                forward(seal(archive, header, sealing).boxed(), subscribers).await;
+                forward(seal(archive, header, encryptor).boxed(), subscribers).await;
             });
             *pending = Some(Pending {
                 path: request.path.clone(),
@@ -77,7 +77,7 @@ impl Broadcaster {
         };
         Ok((
             sealed_key,
-            stream::poll_fn(move |context| pieces.poll_recv(context)),
+            stream::poll_fn(move |context| chunks.poll_recv(context)),
         ))
     }
 }
@@ -104,13 +104,13 @@ async fn gather(
 }
 
 async fn forward(
-    mut pieces: BoxStream<'static, io::Result<Bytes>>,
+    mut chunks: BoxStream<'static, io::Result<Bytes>>,
     mut subscribers: Vec<Subscriber>,
 ) {
     while !subscribers.is_empty()
-        && let Some(piece) = pieces.next().await
+        && let Some(chunk) = chunks.next().await
     {
-        if let Err(error) = &piece {
+        if let Err(error) = &chunk {
             warn!(%error, "cannot send a backup to the agents");
         }
         let limit = if subscribers.len() > 1 {
@@ -119,7 +119,7 @@ async fn forward(
             Duration::MAX
         };
         let sent = subscribers.into_iter().map(|subscriber| {
-            let copy = piece.as_ref().cloned().map_err(|error| error.kind().into());
+            let copy = chunk.as_ref().cloned().map_err(|error| error.kind().into());
             async move {
                 subscriber
                     .send_timeout(copy, limit)
@@ -132,29 +132,29 @@ async fn forward(
     }
 }
 
-/// Encrypts `data` with `sealing`. The output starts with `header`, which was generated
-/// together with `sealing`.
-fn seal<Piece: AsRef<[u8]>>(
-    data: BoxStream<'static, Result<Piece, StoreError>>,
+/// Encrypts `data` with `encryptor`. The output starts with `header`, which was generated
+/// together with `encryptor`.
+fn seal<Chunk: AsRef<[u8]>>(
+    data: BoxStream<'static, Result<Chunk, StoreError>>,
     header: Vec<u8>,
-    sealing: SnapshotEncryptor,
-) -> impl Stream<Item = io::Result<Bytes>> + use<Piece> {
-    let pieces =
-        stream::try_unfold((data, Some(sealing)), async |(mut data, sealing)| {
-            let Some(mut sealing) = sealing else {
+    encryptor: SnapshotEncryptor,
+) -> impl Stream<Item = io::Result<Bytes>> + use<Chunk> {
+    let chunks =
+        stream::try_unfold((data, Some(encryptor)), async |(mut data, encryptor)| {
+            let Some(mut encryptor) = encryptor else {
                 return Ok(None);
             };
-            let (piece, sealing) =
+            let (chunk, encryptor) =
                 match data.try_next().await.map_err(io::Error::other)? {
-                    Some(piece) => (sealing.seal(piece.as_ref()), Some(sealing)),
-                    None => (sealing.finish(), None),
+                    Some(chunk) => (encryptor.seal(chunk.as_ref()), Some(encryptor)),
+                    None => (encryptor.finish(), None),
                 };
             Ok(Some((
-                piece.map_err(io::Error::other)?.into(),
-                (data, sealing),
+                chunk.map_err(io::Error::other)?.into(),
+                (data, encryptor),
             )))
         });
-    stream::iter([Ok(header.into())]).chain(pieces)
+    stream::iter([Ok(header.into())]).chain(chunks)
 }
 
 #[cfg(test)]

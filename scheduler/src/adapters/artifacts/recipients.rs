@@ -22,20 +22,19 @@ impl Recipients {
     /// Records the public key that a task's executor has announced, replacing the task's earlier
     /// key.
     pub(crate) fn announce_key(&self, task_id: &str, key: &str) {
-        self.0.send_modify(|known| {
-            known.retain(|(id, _)| id.0 != task_id);
-            known.push_front((TaskId(task_id.to_owned()), key.to_owned()));
-            known.truncate(MAX_TASKS);
+        self.0.send_modify(|keys| {
+            keys.retain(|(id, _)| id.0 != task_id);
+            keys.push_front((TaskId(task_id.to_owned()), key.to_owned()));
+            keys.truncate(MAX_TASKS);
         });
     }
 
     /// Whether one of `tasks` has announced this public key. Waits up to `ANNOUNCEMENT_TIMEOUT` for the
     /// announcement.
     pub(crate) async fn admit(&self, tasks: &[TaskId], key: &str) -> bool {
-        let mut known = self.0.subscribe();
-        let admitted = known.wait_for(|known| {
-            known
-                .iter()
+        let mut keys = self.0.subscribe();
+        let admitted = keys.wait_for(|keys| {
+            keys.iter()
                 .any(|(id, announced)| tasks.contains(id) && announced == key)
         });
         tokio::time::timeout(ANNOUNCEMENT_TIMEOUT, admitted)

@@ -68,7 +68,7 @@ impl AuthReader {
         let (is_enabled, revision) = match client.authentication().await {
             Ok(status) => (
                 status.is_enabled,
-                Some(status.revision).filter(|known| *known > 0),
+                Some(status.revision).filter(|revision| *revision > 0),
             ),
             Err(EtcdError::Permission { .. }) => return Ok(AuthState::Enabled),
             Err(error) => return Err(error),

@@ -38,6 +38,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// since it cannot be what exhausts that memory.
 const HARMLESS_MEMORY_DIVISOR: u64 = 64;
 
+/// A kind of expensive request. Each kind is suspended separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Request {
@@ -108,6 +109,7 @@ struct SentRequest {
 enum Stage {
     /// The request is in progress. The number identifies its `RequestPermit`.
     Running(u128),
+    /// The request has ended without success, and it is not yet known whether the member survived.
     #[default]
     Interrupted,
     /// The request has failed, and the etcd process has since restarted or does not answer.
@@ -285,15 +287,15 @@ impl Shared {
     /// A member that is merely slow to answer is the most likely to be killed, so its last known
     /// start time, or else the current time, is used.
     async fn latest_start_ms(&self, url: &str) -> Option<u64> {
-        let (asked, asked_ms) = (Instant::now(), self.clock.now().0);
+        let (requested_at, requested_at_ms) = (Instant::now(), self.clock.now().0);
         let answer = self.started_ms(url).await;
-        let mut known = self.last_started_ms.lock();
+        let mut start_times = self.last_started_ms.lock();
         if let Some(started_ms) = answer {
-            known.insert(url.to_owned(), started_ms);
+            start_times.insert(url.to_owned(), started_ms);
             return Some(started_ms);
         }
-        let is_slow = asked.elapsed() >= METRICS_TIMEOUT;
-        is_slow.then(|| known.get(url).copied().unwrap_or(asked_ms))
+        let is_slow = requested_at.elapsed() >= METRICS_TIMEOUT;
+        is_slow.then(|| start_times.get(url).copied().unwrap_or(requested_at_ms))
     }
 
     /// Stops tracking the requests to members that the scheduler is stopping on purpose, so that

@@ -48,6 +48,7 @@ const PROBE_LIMITS: CallLimits = CallLimits {
 /// expects no particular cluster ID and knows no etcd versions.
 #[derive(Clone, Default)]
 pub(crate) struct Client {
+    /// The service's published state and the channel to its event loop, if this client has them.
     service: Option<(PublishedReceiver, FactSender)>,
     fence: Fence,
     pub(crate) breaker: Breaker,

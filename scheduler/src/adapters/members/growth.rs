@@ -82,20 +82,20 @@ impl Limits {
 /// Waits until the snapshot on this connection has to be cancelled to avoid a NOSPACE alarm or a
 /// full disk.
 pub(super) async fn watch(
-    snapshot: &Connection,
+    connection: &Connection,
     initial_size: u64,
     purpose: Purpose,
 ) -> GrowthLimitError {
     let limits = Limits {
         purpose,
         initial_size,
-        quota: snapshot.quota().unwrap_or(u64::MAX),
-        free_disk: snapshot.free_disk(),
+        quota: connection.quota().unwrap_or(u64::MAX),
+        free_disk: connection.free_disk(),
     };
     loop {
         // Poll on a separate connection, because a snapshot that is not being read blocks its own
         // connection.
-        if let Ok(client) = snapshot.client().connect(snapshot.url()).await {
+        if let Ok(client) = connection.client().connect(connection.url()).await {
             while let Ok(status) = client.status().await {
                 if let Err(why) =
                     limits.check(status.db_size, reports_no_space(&status.errors))

@@ -25,7 +25,7 @@ pub(super) fn report(client: &Client, error: &EtcdError) {
 /// Describes the local resource that has run out, or returns `None` for any other error. The
 /// recognized error codes are those of socket(2) and connect(2).
 fn describe(error: &EtcdError) -> Option<String> {
-    let is = |errno: Errno| match error {
+    let has_errno = |errno: Errno| match error {
         EtcdError::TlsFile { source, .. } => Errno::from_io_error(source) == Some(errno),
         // The transport keeps its causes only as text, so match Rust's wording of the error code.
         // An error from etcd's own host does not match, since it has Go's wording without the
@@ -33,19 +33,19 @@ fn describe(error: &EtcdError) -> Option<String> {
         EtcdError::Unreachable { detail, .. } => detail.contains(&errno.to_string()),
         _ => false,
     };
-    if is(Errno::MFILE) {
+    if has_errno(Errno::MFILE) {
         let limit = getrlimit(Resource::Nofile).current?;
         Some(format!(
             "it has reached its limit of {limit} open files (LimitNOFILE)"
         ))
-    } else if is(Errno::NFILE) {
+    } else if has_errno(Errno::NFILE) {
         Some("its host has reached the limit of open files (fs.file-max)".to_owned())
-    } else if is(Errno::ADDRNOTAVAIL) {
+    } else if has_errno(Errno::ADDRNOTAVAIL) {
         Some(
             "its host has no local port or address left (net.ipv4.ip_local_port_range)"
                 .to_owned(),
         )
-    } else if is(Errno::NOMEM) || is(Errno::NOBUFS) {
+    } else if has_errno(Errno::NOMEM) || has_errno(Errno::NOBUFS) {
         Some("it has reached a memory limit".to_owned())
     } else {
         None

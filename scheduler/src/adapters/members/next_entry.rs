@@ -60,22 +60,22 @@ mod tests {
     #[test]
     fn who_may_wait() {
         let probes = samples::healthy_model().seen_by_slot(|seen| seen.probe().cloned());
-        let well = &probes[&SlotName::of(0)];
-        let mut silent = well.clone();
+        let healthy = &probes[&SlotName::of(0)];
+        let mut silent = healthy.clone();
         silent.answer = Err("connection refused".into());
-        let mut behind = well.clone();
+        let mut behind = healthy.clone();
         behind.answer.as_mut().unwrap().raft_index += MAX_UNAPPLIED_ENTRIES + 100;
 
         let running = [(SlotName::of(0), String::new())];
         let is_due = |probe: &Probe, running| {
             let mut next_entry = NextEntry::default();
-            next_entry.note(SlotName::of(0), well);
+            next_entry.note(SlotName::of(0), healthy);
             next_entry.note(SlotName::of(0), probe);
             let is_due = next_entry.is_due(running);
             assert!(!next_entry.is_due(running), "an entry for every question");
             is_due
         };
-        assert!(!is_due(well, &running));
+        assert!(!is_due(healthy, &running));
         assert!(is_due(&silent, &running));
         assert!(is_due(&behind, &running));
         assert!(!is_due(&silent, &[]), "it was told to stop");

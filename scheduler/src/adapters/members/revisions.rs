@@ -46,10 +46,10 @@ impl RevisionReader {
             None => client.connect(&best.url).await?,
         };
         let newest = connection.linearizable_read().await?;
-        let known = last.map_or(1, |last| last.oldest).min(newest);
+        let previous_oldest = last.map_or(1, |last| last.oldest).min(newest);
         self.last = Some(Revisions {
             cluster_id: best.cluster_id,
-            oldest: oldest_revision(&connection, known, newest).await?,
+            oldest: oldest_revision(&connection, previous_oldest, newest).await?,
             newest,
         });
         self.connection = Some(connection);

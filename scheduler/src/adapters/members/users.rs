@@ -36,43 +36,46 @@ pub(crate) async fn watch_password(
     published: PublishedReceiver,
     facts: FactSender,
 ) {
-    let mut known = None::<(String, String)>;
+    let mut last_read = None::<(String, String)>;
     let mut is_pending = false;
     let mut reader = AuthReader::default();
     let mut changes = credential_file::Changes::subscribe();
     while !facts.is_closed() {
-        let now = published.borrow().clone();
-        let source = if now.state.is_authentication_enabled() {
-            now.target.root_password.as_deref()
+        let current = published.borrow().clone();
+        let source = if current.state.is_authentication_enabled() {
+            current.target.root_password.as_deref()
         } else {
             None
         };
-        let known_of = |it: &str| known.as_ref().is_some_and(|(source, _)| source == it);
+        let is_read_from =
+            |it: &str| last_read.as_ref().is_some_and(|(source, _)| source == it);
         let mut has_changed = false;
         if let Some(source) = source
-            && (source.starts_with('/') || !known_of(source))
+            && (source.starts_with('/') || !is_read_from(source))
             && let Ok(password) = secrets.root_password_to_set(Some(source)).await
         {
             let read = password.map(|password| (source.to_owned(), password));
-            if read != known {
-                has_changed = known.is_some();
+            if read != last_read {
+                has_changed = last_read.is_some();
                 is_pending = true;
-                known = read;
+                last_read = read;
             }
         }
         // The first read of the password is not a change that an operator has requested, so setting
         // it waits until all etcd versions are safe for a password change.
-        if is_pending && (has_changed || !is_password_change_unsafe(&now)) {
+        if is_pending && (has_changed || !is_password_change_unsafe(&current)) {
             is_pending = false;
             // This fails only if the event loop has ended.
             let _ = facts.send_event(Event::RootPasswordRead).await;
         }
         let at = clock::monotonic_time();
-        let password = known.as_ref().filter(|(known, _)| source == Some(known));
+        let password = last_read
+            .as_ref()
+            .filter(|(read_from, _)| source == Some(read_from));
         if let Some(state) = reader
             .read(
                 &client,
-                &now,
+                &current,
                 password.map(|(_, password)| password.as_str()),
             )
             .await

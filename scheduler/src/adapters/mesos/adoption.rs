@@ -97,14 +97,14 @@ impl ServiceFinder {
     /// state with which the scheduler subscribes.
     pub(crate) async fn find_initial_state(
         mut self,
-        mut lost: watch::Receiver<LostState>,
+        mut recovery: watch::Receiver<LostState>,
         members: &Client,
     ) -> Result<PersistedState, StartupAborted> {
         loop {
-            let state = lost.borrow_and_update().clone();
-            let now = Arc::clone(&self.published.borrow());
-            if now.state.has_begun() {
-                return Ok(now.state.clone());
+            let state = recovery.borrow_and_update().clone();
+            let published = Arc::clone(&self.published.borrow());
+            if published.state.has_begun() {
+                return Ok(published.state.clone());
             }
             if let LostState::Undecided(why) = state {
                 if let Some(why) = why {
@@ -114,22 +114,24 @@ impl ServiceFinder {
                         .map_err(|_| StartupAborted::LoopEnded)?;
                 }
                 if let Ok(Err(_)) =
-                    tokio::time::timeout(RETRY_INTERVAL, lost.changed()).await
+                    tokio::time::timeout(RETRY_INTERVAL, recovery.changed()).await
                 {
                     return Err(StartupAborted::LoopEnded);
                 }
                 continue;
             }
-            if now.waits_for_state_copy() {
+            if published.waits_for_state_copy() {
                 let why = "looking for the members of an earlier service".to_owned();
                 self.facts
                     .send_event(Event::Disconnected { why })
                     .await
                     .map_err(|_| StartupAborted::LoopEnded)?;
             }
-            let event = match self.search(&now, &state, members).await {
-                _ if lost.has_changed().is_ok_and(|has_changed| has_changed) => continue,
-                Ok(SearchResult::NoService) => return Ok(now.state.clone()),
+            let event = match self.search(&published, &state, members).await {
+                _ if recovery.has_changed().is_ok_and(|has_changed| has_changed) => {
+                    continue;
+                }
+                Ok(SearchResult::NoService) => return Ok(published.state.clone()),
                 Ok(SearchResult::Service(persisted)) => {
                     info!("found a running service without its persisted state");
                     Event::Adopted(persisted)
@@ -137,9 +139,9 @@ impl ServiceFinder {
                 // The operator has asked for a new cluster with `service.new_cluster`, so the
                 // search need not be conclusive.
                 Ok(SearchResult::NotYet(_)) | Err(SearchError::Hidden(_))
-                    if now.target.new_cluster =>
+                    if published.target.new_cluster =>
                 {
-                    return Ok(now.state.clone());
+                    return Ok(published.state.clone());
                 }
                 Ok(SearchResult::NotYet(why)) => Event::NotAdopted(why),
                 Err(SearchError::Hidden(what)) => {
@@ -153,7 +155,7 @@ impl ServiceFinder {
                         %error,
                         "the master does not say whether the service runs already"
                     );
-                    return Ok(now.state.clone());
+                    return Ok(published.state.clone());
                 }
                 Err(SearchError::NoWitness(WitnessError::Refused(error))) => {
                     return Err(StartupAborted::Refused(error));
@@ -181,8 +183,8 @@ impl ServiceFinder {
         let witness = self.witness.id().await.map_err(SearchError::NoWitness)?;
         let witness = Some(v1::FrameworkId { value: witness });
         let roles = self.master.roles_page().await;
-        if let Ok(page) = &roles
-            && hidden::are_roles_hidden(page, self.witness.roles())
+        if let Ok(response) = &roles
+            && hidden::are_roles_hidden(response, self.witness.roles())
         {
             return Err(SearchError::Hidden("roles"));
         }
@@ -199,18 +201,18 @@ impl ServiceFinder {
 
     async fn search(
         &mut self,
-        now: &Published,
-        lost: &LostState,
+        published: &Published,
+        recovery: &LostState,
         members: &Client,
     ) -> Result<SearchResult, SearchError> {
-        let own = now.state.framework_id();
-        let own = own.map(|id| v1::FrameworkId {
+        let own_framework_id = published.state.framework_id();
+        let own_framework_id = own_framework_id.map(|id| v1::FrameworkId {
             value: id.0.clone(),
         });
         let mut frameworks = self.frameworks().await?;
         frameworks.retain(|it| {
             let info = &it.framework_info;
-            info.name == now.target.service && info.id != own
+            info.name == published.target.service && info.id != own_framework_id
         });
         let id = |info: &v1::FrameworkInfo| {
             info.id
@@ -227,39 +229,41 @@ impl ServiceFinder {
             let _ = self.facts.send_event(Event::Disconnected { why }).await;
             return Ok(SearchResult::NotYet(NotAdopted::HasScheduler(id)));
         }
-        let all = self.master.get_tasks().await?;
-        if hidden::are_tasks_hidden(&frameworks, &all) {
+        let task_list = self.master.get_tasks().await?;
+        if hidden::are_tasks_hidden(&frameworks, &task_list) {
             return Err(SearchError::Hidden("tasks"));
         }
-        let mut tasks = all.tasks;
-        tasks.extend(all.unreachable_tasks);
+        let mut tasks = task_list.tasks;
+        tasks.extend(task_list.unreachable_tasks);
         tasks.retain(found::is_member);
-        let of = |task: &v1::Task, info: &v1::FrameworkInfo| {
+        let belongs_to = |task: &v1::Task, info: &v1::FrameworkInfo| {
             Some(&task.framework_id) == info.id.as_ref()
         };
         let agents = self.master.get_agents().await?;
-        let away = agents.recovered_agents.iter();
-        let away: Vec<&str> = away.map(|it| it.hostname.as_str()).collect();
+        let unregistered_hosts = agents.recovered_agents.iter();
+        let unregistered_hosts: Vec<&str> =
+            unregistered_hosts.map(|it| it.hostname.as_str()).collect();
         // If no framework has member tasks, search with a placeholder, since the framework may be
         // gone while its volumes still exist.
-        let without_tasks = v1::FrameworkInfo {
-            id: own.clone(),
-            user: now.target.user.clone(),
+        let placeholder = v1::FrameworkInfo {
+            id: own_framework_id.clone(),
+            user: published.target.user.clone(),
             ..Default::default()
         };
         let infos = frameworks.iter().map(|it| &it.framework_info);
-        let mut running = infos.filter(|info| tasks.iter().any(|task| of(task, info)));
+        let mut running =
+            infos.filter(|info| tasks.iter().any(|task| belongs_to(task, info)));
         let framework = match (running.next(), running.next()) {
-            (None, _) if !away.is_empty() => {
+            (None, _) if !unregistered_hosts.is_empty() => {
                 return Ok(SearchResult::NotYet(NotAdopted::AgentsNotRegistered(
-                    away.join(", "),
+                    unregistered_hosts.join(", "),
                 )));
             }
-            (None, _) if now.target.new_cluster => {
-                self.release_reported_leftovers(&now.state).await?;
+            (None, _) if published.target.new_cluster => {
+                self.release_reported_leftovers(&published.state).await?;
                 return Ok(SearchResult::NoService);
             }
-            (None, _) => &without_tasks,
+            (None, _) => &placeholder,
             (Some(one), None) => one,
             (Some(one), Some(other)) => {
                 let ids = format!("{}, {}", id(one), id(other));
@@ -268,7 +272,7 @@ impl ServiceFinder {
         };
         let tasks: Vec<v1::Task> = tasks
             .iter()
-            .filter(|it| of(it, framework))
+            .filter(|it| belongs_to(it, framework))
             .cloned()
             .collect();
         let executors = self.master.get_executors().await?;
@@ -280,22 +284,27 @@ impl ServiceFinder {
             .map(|it| it.executor_info)
             .filter(|it| it.framework_id == framework.id)
             .collect();
-        let known = FrameworkView {
+        let view = FrameworkView {
             framework,
             agents: &agents.agents,
             tasks: &tasks,
             executors: &executors,
         };
         Ok(
-            match self.build_adopted_state(&known, now, lost, members).await {
+            match self
+                .build_adopted_state(&view, published, recovery, members)
+                .await
+            {
                 Ok(None) => SearchResult::NoService,
                 // A member whose reservation was not found may still be running on an agent that has
                 // not re-registered.
                 Ok(Some(state))
-                    if !away.is_empty()
+                    if !unregistered_hosts.is_empty()
                         && state.slots().values().any(|it| it.placement().is_none()) =>
                 {
-                    SearchResult::NotYet(NotAdopted::AgentsNotRegistered(away.join(", ")))
+                    SearchResult::NotYet(NotAdopted::AgentsNotRegistered(
+                        unregistered_hosts.join(", "),
+                    ))
                 }
                 Ok(Some(state)) => SearchResult::Service(Box::new(state)),
                 Err(why) => SearchResult::NotYet(why),
@@ -312,12 +321,12 @@ impl ServiceFinder {
         if state.shown_as_left().is_empty() {
             return Ok(());
         }
-        let left = unused::find(&self.master, &self.published).await?;
-        let shown = left
+        let leftovers = unused::find(&self.master, &self.published).await?;
+        let reported = leftovers
             .into_iter()
             .filter(|it| state.shown_as_left().contains(&it.id));
-        for left in shown.filter_map(IdleReservation::if_removed) {
-            unused::free(&self.master, &left).await?;
+        for leftover in reported.filter_map(IdleReservation::if_removed) {
+            unused::free(&self.master, &leftover).await?;
         }
         Ok(())
     }
@@ -326,22 +335,22 @@ impl ServiceFinder {
     /// answers. Returns `None` if the service has no reservations.
     async fn build_adopted_state(
         &self,
-        known: &FrameworkView<'_>,
-        now: &Published,
-        lost: &LostState,
+        view: &FrameworkView<'_>,
+        published: &Published,
+        recovery: &LostState,
         members: &Client,
     ) -> Result<Option<PersistedState>, NotAdopted> {
-        let mut found = known.service(&now.target);
-        if found.tasks.len() < known.tasks.len() {
+        let mut found = view.service(&published.target);
+        if found.tasks.len() < view.tasks.len() {
             return Err(NotAdopted::MemberVolumesUnknown);
         }
         if found.reservations.is_empty() {
             return Ok(None);
         }
-        let urls = known.client_urls();
+        let urls = view.client_urls();
         let needs_cas =
             self.had_cas && urls.iter().any(|url| url.starts_with("https://"));
-        if needs_cas && *lost != LostState::Restored {
+        if needs_cas && *recovery != LostState::Restored {
             return Err(NotAdopted::CasMissing(found.framework_id));
         }
         let answers =
@@ -349,11 +358,14 @@ impl ServiceFinder {
         found.answers = answers.into_iter().flatten().collect();
         // If no member answers although enough are running, the restored CAs may predate a CA
         // rotation.
-        if needs_cas && found.answers.is_empty() && may_have_quorum(&found, &now.target) {
+        if needs_cas
+            && found.answers.is_empty()
+            && may_have_quorum(&found, &published.target)
+        {
             return Err(NotAdopted::CasMissing(found.framework_id));
         }
-        let target = (&now.target_id, &now.target);
-        if now.state.may_adopt_minority() {
+        let target = (&published.target_id, &published.target);
+        if published.state.may_adopt_minority() {
             adopt_remaining(&found, target, clock::monotonic()).map(Some)
         } else {
             adopt(&found, target, clock::monotonic()).map(Some)
@@ -368,9 +380,9 @@ impl ServiceFinder {
 /// answers no requests.
 fn may_have_quorum(found: &FoundService, target: &Target) -> bool {
     let is_reachable = |task: &FoundTask| {
-        found.reservations.iter().any(|place| {
-            place.placement.reservation_id == task.reservation_id
-                && !place.placement.address.is_empty()
+        found.reservations.iter().any(|reservation| {
+            reservation.placement.reservation_id == task.reservation_id
+                && !reservation.placement.address.is_empty()
         })
     };
     let running = found

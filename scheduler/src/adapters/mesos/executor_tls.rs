@@ -88,9 +88,9 @@ fn hostname<'a>(model: &'a Model, agent: &v1::AgentId) -> Option<&'a str> {
         .slots()
         .values()
         .filter_map(|slot| slot.placement());
-    let mut known = listed
+    let mut hostnames = listed
         .chain(placements.map(|placement| (&placement.agent_id, &placement.hostname)));
-    known
+    hostnames
         .find(|(id, _)| id.0 == agent.value)
         .map(|(_, hostname)| hostname.0.as_str())
 }

@@ -77,12 +77,12 @@ fn describe(lines: &[String], target: &Target) -> Option<String> {
         .iter()
         .rev()
         .find_map(|line| line.split_once(&start)?.1.split_once("': "))?;
-    let program = &target.program;
-    let executor = program.executor.as_ref();
+    let binaries = &target.program;
+    let executor = binaries.executor.as_ref();
     let sources = [
         (
             "etcd.uri",
-            program.archive.as_ref().map(|archive| &archive.uri),
+            binaries.archive.as_ref().map(|archive| &archive.uri),
         ),
         (
             "scheduler.executor_uri",

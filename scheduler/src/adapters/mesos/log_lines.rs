@@ -54,15 +54,15 @@ pub(crate) fn visible_lines(
 
 fn is_wanted(line: &str, writer: Writer) -> bool {
     let line = line.trim_end();
-    let (of_etcd, of_executor) =
+    let (is_from_etcd, is_from_executor) =
         (line.starts_with(ETCD_LINE_PREFIX), is_of_executor(line));
     // Log rotation may split one of etcd's lines across two files. The second half is dropped,
     // since it could contain a secret whose field name was cut off.
-    let is_split_remainder = !of_etcd && !of_executor && line.ends_with('}');
+    let is_split_remainder = !is_from_etcd && !is_from_executor && line.ends_with('}');
     !is_split_remainder
         && match writer {
-            Writer::Etcd => !of_executor,
-            Writer::Executor => !of_etcd,
+            Writer::Etcd => !is_from_executor,
+            Writer::Executor => !is_from_etcd,
         }
 }
 
@@ -71,11 +71,11 @@ fn is_of_executor(line: &str) -> bool {
     let mut word = || words.next().unwrap_or_default();
     let (first, second) = (word(), word());
     let levels = ["ERROR", "WARN", "INFO", "DEBUG", "TRACE"];
-    let is_ours = first.ends_with('Z') && levels.contains(&second);
+    let is_from_tracing = first.ends_with('Z') && levels.contains(&second);
     // Mesos' lines begin like `I1220 15:29:47.123456`.
     let day = first.strip_prefix(['I', 'W', 'E', 'F']).unwrap_or_default();
-    let is_of_mesos = day.len() >= 4 && day.bytes().all(|byte| byte.is_ascii_digit());
-    is_ours || is_of_mesos || first == "etcd-executor:"
+    let is_from_mesos = day.len() >= 4 && day.bytes().all(|byte| byte.is_ascii_digit());
+    is_from_tracing || is_from_mesos || first == "etcd-executor:"
 }
 
 fn redact_secrets(line: &str, restore_from: Option<&str>) -> String {
@@ -86,26 +86,26 @@ fn redact_secrets(line: &str, restore_from: Option<&str>) -> String {
     // A quote or a space ends a URL. Each word is redacted separately, since an `@` later in the
     // line, as in a stack trace, would be mistaken for the end of a password.
     let words = line.split_inclusive(['"', ' ']);
-    let mut shown: String = words.map(hide_url_secrets).collect();
+    let mut redacted: String = words.map(hide_url_secrets).collect();
     for name in SECRET_FIELDS {
-        shown = redact_field(&shown, name);
+        redacted = redact_field(&redacted, name);
     }
     // The URL path from which a launch downloads its binaries is secret.
-    let mut parts = shown.split(ARTIFACT_PATH);
-    let mut shown = parts.next().unwrap_or_default().to_owned();
+    let mut parts = redacted.split(ARTIFACT_PATH);
+    let mut redacted = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let rest = part.trim_start_matches(|letter: char| letter.is_ascii_hexdigit());
-        shown.extend([ARTIFACT_PATH, "...", rest]);
+        redacted.extend([ARTIFACT_PATH, "...", rest]);
     }
     // Remove control characters, which a terminal could interpret as commands.
-    shown.retain(|letter| letter == '\t' || !letter.is_control());
-    shown
+    redacted.retain(|letter| letter == '\t' || !letter.is_control());
+    redacted
 }
 
 /// Redacts every value of the JSON field `name` in `line`. The line may be truncated.
 fn redact_field(line: &str, name: &str) -> String {
     let field = format!("\"{name}\":");
-    let (mut shown, mut rest) = (String::new(), line);
+    let (mut redacted, mut rest) = (String::new(), line);
     while let Some((before, value)) = rest.split_once(&field) {
         let mut values =
             serde_json::Deserializer::from_str(value).into_iter::<IgnoredAny>();
@@ -113,10 +113,10 @@ fn redact_field(line: &str, name: &str) -> String {
             Some(Ok(_)) => values.byte_offset(),
             _ => value.len(),
         };
-        shown.extend([before, &field, REDACTED]);
+        redacted.extend([before, &field, REDACTED]);
         rest = &value[end..];
     }
-    shown + rest
+    redacted + rest
 }
 
 /// Returns the offset of the first line that begins within a `chunk` of a log file. Only the
@@ -149,13 +149,13 @@ pub(crate) fn whole_lines(chunk: &[u8], is_first: bool, is_last: bool) -> Range<
     begin..begin + end
 }
 
-/// Walks backwards through a `chunk` of a log file, and decrements `wanted` for each line of
+/// Walks backwards through a `chunk` of a log file, and decrements `remaining` for each line of
 /// `writer` until it reaches zero. Returns the offset of the last line visited.
 pub(crate) fn count_back(
     chunk: &[u8],
     is_first: bool,
     writer: Writer,
-    wanted: &mut usize,
+    remaining: &mut usize,
 ) -> usize {
     let first = first_line_start(chunk, is_first);
     if first == chunk.len() {
@@ -163,12 +163,12 @@ pub(crate) fn count_back(
         return 0;
     }
     let mut begin = chunk.len();
-    while *wanted > 0 && begin > first {
+    while *remaining > 0 && begin > first {
         let before = &chunk[first..begin - 1];
         let end = before.iter().rposition(|byte| *byte == b'\n');
         let line = end.map_or(first, |end| first + end + 1);
         let text = String::from_utf8_lossy(&chunk[line..begin]);
-        *wanted -= usize::from(is_wanted(&text, writer));
+        *remaining -= usize::from(is_wanted(&text, writer));
         begin = line;
     }
     begin
@@ -183,9 +183,9 @@ mod tests {
     #[test]
     fn who_wrote_a_line() {
         #[track_caller]
-        fn check(line: &str, of_etcd: bool, of_executor: bool) {
+        fn check(line: &str, is_from_etcd: bool, is_from_executor: bool) {
             let found = [Writer::Etcd, Writer::Executor].map(|it| is_wanted(line, it));
-            assert_eq!(found, [of_etcd, of_executor], "{line}");
+            assert_eq!(found, [is_from_etcd, is_from_executor], "{line}");
         }
         check(r#"{"level":"info","msg":"ready"}"#, true, false);
         check("2026-12-20T15:29:47.1Z  INFO starting etcd", false, true);

@@ -196,8 +196,8 @@ impl LogReader<'_> {
             let _permit = READERS.acquire().await;
             self.read_now(start).await
         };
-        let part = timeout(READ_TIMEOUT, reading).await;
-        part.unwrap_or_else(|_| Err(self.timeout_error(READ_TIMEOUT)))
+        let log_page = timeout(READ_TIMEOUT, reading).await;
+        log_page.unwrap_or_else(|_| Err(self.timeout_error(READ_TIMEOUT)))
     }
 
     /// Reads the last `count` lines of the log.
@@ -209,21 +209,21 @@ impl LogReader<'_> {
         let mut start = LogStart::Last(count);
         let mut lines = Vec::new();
         loop {
-            let part = self.read(start).await?;
-            lines.extend(part.lines);
+            let log_page = self.read(start).await?;
+            lines.extend(log_page.lines);
             lines.drain(..lines.len().saturating_sub(count));
-            if !part.more {
+            if !log_page.more {
                 return Ok(lines);
             }
-            start = LogStart::After(part.next);
+            start = LogStart::After(log_page.next);
         }
     }
 
-    /// Returns the error to report when a read has timed out after `within`.
-    pub(crate) fn timeout_error(&self, within: Duration) -> LogError {
+    /// Returns the error to report when a read has timed out after `limit`.
+    pub(crate) fn timeout_error(&self, limit: Duration) -> LogError {
         self.launch()
             .map_or(LogError::NotLaunched(self.pod), |launch| {
-                LogError::ReadTimedOut(self.host(&launch.agent_id), within.as_secs())
+                LogError::ReadTimedOut(self.host(&launch.agent_id), limit.as_secs())
             })
     }
 
@@ -249,7 +249,7 @@ impl LogReader<'_> {
             LogStart::Last(count) => sandbox.tail_position(&beginning, count).await?,
         };
         let has_ended = launch.end.is_some();
-        let part = match &cursor {
+        let log_page = match &cursor {
             Some(cursor) => sandbox.read_from(cursor, has_ended).await?,
             None => None,
         };
@@ -257,8 +257,8 @@ impl LogReader<'_> {
         // yet.
         let state = self.published.task_state(self.pod);
         let is_starting = !has_ended && state != Some("TASK_RUNNING");
-        match part {
-            Some(part) => Ok(part),
+        match log_page {
+            Some(log_page) => Ok(log_page),
             None if is_starting => Ok(sandbox.part(Vec::new(), beginning, false)),
             None => Err(LogError::Deleted(self.pod, sandbox.agent.hostname.clone())),
         }
@@ -278,9 +278,10 @@ impl LogReader<'_> {
         };
         let rest = timeout(EARLIER_LAUNCH_TIMEOUT, rest).await;
         match (rest, launch) {
-            (Ok(Ok(Some(part))), _) if part.next != *cursor => {
-                Ok(LogPage { more: true, ..part })
-            }
+            (Ok(Ok(Some(log_page))), _) if log_page.next != *cursor => Ok(LogPage {
+                more: true,
+                ..log_page
+            }),
             (_, Some(launch)) => {
                 let beginning = LogCursor::beginning(launch);
                 let sandbox = self.sandbox(&beginning)?;
@@ -325,9 +326,9 @@ impl LogReader<'_> {
     /// an agent that the master does not list. Falls back to the agent ID.
     fn host(&self, agent: &AgentId) -> Hostname {
         let pods = self.published.state.slots().values();
-        let mut places = pods.filter_map(|pod| pod.placement());
-        let place = places.find(|place| place.agent_id == *agent);
-        place.map_or_else(|| Hostname(agent.0.clone()), |it| it.hostname.clone())
+        let mut placements = pods.filter_map(|pod| pod.placement());
+        let placement = placements.find(|placement| placement.agent_id == *agent);
+        placement.map_or_else(|| Hostname(agent.0.clone()), |it| it.hostname.clone())
     }
 }
 
@@ -361,18 +362,18 @@ impl Sandbox<'_> {
         }
     }
 
-    /// Requests a byte range of a sandbox file, or only its size if `part` is `None`. Returns
+    /// Requests a byte range of a sandbox file, or only its size if `range` is `None`. Returns
     /// `None` if the file does not exist.
     async fn request_file(
         &self,
         file: &'static str,
-        part: Option<Range<u64>>,
+        range: Option<Range<u64>>,
     ) -> Result<Option<FileChunk>, LogError> {
         let path = format!("{}/{file}", self.directory);
         let agent = self.agent.hostname.clone();
         self.master
             .set_agent_hostname(&self.agent.address, &agent.0);
-        let request = self.master.read_file(&self.agent.address, &path, part);
+        let request = self.master.read_file(&self.agent.address, &path, range);
         let answer = match request.await {
             Ok(answer) => answer,
             Err(OperatorError::Refused { status: 404, .. }) => return Ok(None),
@@ -398,18 +399,18 @@ impl Sandbox<'_> {
     async fn read_chunk(
         &self,
         file: &'static str,
-        part: Range<u64>,
+        range: Range<u64>,
     ) -> Result<Vec<u8>, LogError> {
-        let chunk = self.request_file(file, Some(part)).await?;
+        let chunk = self.request_file(file, Some(range)).await?;
         Ok(chunk.map(|chunk| chunk.data).unwrap_or_default())
     }
 
-    /// Returns the position at which the last `wanted` lines of the log begin, or `None` if there
-    /// is no log.
+    /// Returns the position at which the last `line_count` lines of the log begin, or `None` if
+    /// there is no log.
     async fn tail_position(
         &self,
         beginning: &LogCursor,
-        mut wanted: usize,
+        mut line_count: usize,
     ) -> Result<Option<LogCursor>, LogError> {
         let mut found = None;
         let mut chunks = 0;
@@ -417,16 +418,20 @@ impl Sandbox<'_> {
             let Some(mut end) = self.size(file).await? else {
                 break;
             };
-            while wanted > 0 && end > 0 && chunks < MAX_TAIL_CHUNKS {
+            while line_count > 0 && end > 0 && chunks < MAX_TAIL_CHUNKS {
                 let from = end.saturating_sub(FILE_PIECE);
                 let chunk = self.read_chunk(file, from..end).await?;
-                let line =
-                    log_lines::count_back(&chunk, from == 0, self.writer, &mut wanted);
+                let line = log_lines::count_back(
+                    &chunk,
+                    from == 0,
+                    self.writer,
+                    &mut line_count,
+                );
                 end = from + line as u64;
                 chunks += 1;
             }
             found = Some(beginning.at(file, end));
-            if wanted == 0 || chunks == MAX_TAIL_CHUNKS {
+            if line_count == 0 || chunks == MAX_TAIL_CHUNKS {
                 break;
             }
         }
@@ -441,7 +446,7 @@ impl Sandbox<'_> {
         has_ended: bool,
     ) -> Result<Option<LogPage>, LogError> {
         let &LogCursor { file, offset, .. } = cursor;
-        let leads_to =
+        let continue_at =
             |file, offset| Some(self.part(Vec::new(), cursor.at(file, offset), true));
         let size = match (file, self.size(file).await?) {
             (CURRENT_FILE, None) => return Ok(None),
@@ -450,10 +455,10 @@ impl Sandbox<'_> {
             }
             // The file has shrunk, so Mesos has rotated the log since the last request.
             (CURRENT_FILE, Some(size)) if size < offset => {
-                return Ok(leads_to(ROTATED_FILE, offset));
+                return Ok(continue_at(ROTATED_FILE, offset));
             }
             (ROTATED_FILE, size) if size.is_none_or(|size| size <= offset) => {
-                return Ok(leads_to(CURRENT_FILE, 0));
+                return Ok(continue_at(CURRENT_FILE, 0));
             }
             (_, size) => size.unwrap_or_default(),
         };

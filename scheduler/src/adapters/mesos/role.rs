@@ -36,11 +36,11 @@ struct Quota {
 }
 
 impl RolesResponse {
-    /// Returns how much of each resource is left under the quotas of the role `own` and of its
+    /// Returns how much of each resource is left under the quotas of `own_role` and of its
     /// parent roles, which apply too.
-    fn headroom(&self, own: &str) -> Vec<Headroom> {
+    fn headroom(&self, own_role: &str) -> Vec<Headroom> {
         let roles = self.roles.iter().filter(|role| {
-            role.name == own || own.starts_with(&format!("{}/", role.name))
+            role.name == own_role || own_role.starts_with(&format!("{}/", role.name))
         });
         let limits = roles
             .flat_map(|role| role.quota.limit.iter().map(move |limit| (role, limit)));
@@ -66,17 +66,18 @@ pub(crate) async fn watch(
     let mut facts = RoleFacts::default();
     while published.has_changed().is_ok() {
         sleep(INTERVAL_WHILE_WAITING).await;
-        let page = master.roles_page().await.unwrap_or_default();
-        let page: RolesResponse = serde_json::from_slice(&page).unwrap_or_default();
-        facts.headroom = page.headroom(&role);
-        let own = published.borrow().state.framework_id().cloned();
-        let ids = page
+        let response = master.roles_page().await.unwrap_or_default();
+        let response: RolesResponse =
+            serde_json::from_slice(&response).unwrap_or_default();
+        facts.headroom = response.headroom(&role);
+        let own_framework_id = published.borrow().state.framework_id().cloned();
+        let ids = response
             .roles
             .into_iter()
             .filter(|listed| listed.name == role)
             .flat_map(|listed| listed.frameworks);
         let others: Vec<String> = ids
-            .filter(|id| own.as_ref().is_some_and(|own| own.0 != *id))
+            .filter(|id| own_framework_id.as_ref().is_some_and(|own| own.0 != *id))
             .collect();
         // The list of frameworks can be large, so it is requested only to get the name of a
         // framework that is new in the role.
@@ -103,10 +104,10 @@ mod tests {
     #[test]
     fn the_quota_of_a_parent_role_applies() {
         let quota = serde_json::json!({"limit": {"mem": 900.0}, "consumed": {"mem": 800.0, "cpus": 1.0}});
-        let page = serde_json::json!({"roles": [{"name": "team", "quota": quota}, {"name": "te", "quota": quota}, {"name": "team/etcd"}]});
-        let page: RolesResponse = serde_json::from_value(page).unwrap();
+        let response = serde_json::json!({"roles": [{"name": "team", "quota": quota}, {"name": "te", "quota": quota}, {"name": "team/etcd"}]});
+        let response: RolesResponse = serde_json::from_value(response).unwrap();
         assert_eq!(
-            page.headroom("team/etcd"),
+            response.headroom("team/etcd"),
             [Headroom {
                 role: "team".into(),
                 resource: "mem".into(),

@@ -158,10 +158,10 @@ fn download(agent: AgentFiles, file: String) -> BoxStream<'static, io::Result<By
             .await?
             .map_err(io::Error::other)?;
         Ok(stream::try_unfold(response, async |mut response| {
-            let piece = timeout(SILENCE_TIMEOUT, response.chunk())
+            let chunk = timeout(SILENCE_TIMEOUT, response.chunk())
                 .await?
                 .map_err(io::Error::other)?;
-            Ok(piece.map(|piece| (piece, response)))
+            Ok(chunk.map(|chunk| (chunk, response)))
         }))
     };
     content.try_flatten_stream().boxed()

@@ -49,13 +49,13 @@ pub(crate) async fn watch_tasks(
         .await
         .is_ok()
     {
-        let asked_at = clock::monotonic_time();
+        let requested_at = clock::monotonic_time();
         let list = match master.get_tasks().await {
             Ok(all) => {
-                let now = Arc::clone(&published.borrow());
-                let framework = now.state.framework_id();
+                let current = Arc::clone(&published.borrow());
+                let framework = current.state.framework_id();
                 let mut tasks = found::labelled_tasks(&all, framework);
-                probe_unknown_members(master, members, &now.state, &mut tasks).await;
+                probe_unknown_members(master, members, &current.state, &mut tasks).await;
                 TaskList::Listed(tasks)
             }
             Err(error) if error.is_forbidden() => {
@@ -70,7 +70,7 @@ pub(crate) async fn watch_tasks(
             }
         };
         backoff = MIN_BACKOFF;
-        facts.observe(asked_at, Observation::Tasks(list)).await;
+        facts.observe(requested_at, Observation::Tasks(list)).await;
         sleep(DELAY_AFTER_REPORT).await;
     }
 }

@@ -23,9 +23,9 @@ pub(crate) async fn find(
     // The frameworks are listed after the agents. A service registers before it reserves anything,
     // so this list has the framework of every reservation just seen.
     let frameworks = master.get_frameworks().await?;
-    let now = Arc::clone(&published.borrow());
-    let own = (now.target.service.as_str(), &now.state);
-    Ok(unused::find(&agents, &frameworks, own))
+    let current = Arc::clone(&published.borrow());
+    let own_service = (current.target.service.as_str(), &current.state);
+    Ok(unused::find(&agents, &frameworks, own_service))
 }
 
 /// Destroys the volumes of a reservation, and unreserves its resources.

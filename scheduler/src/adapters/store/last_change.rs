@@ -121,15 +121,15 @@ impl Store {
             let defaults = stored.new_defaults_in(&new);
             changes.retain(|change| !defaults.contains(change));
         }
-        let programs = |id| {
+        let binaries = |id| {
             Ok::<_, StoreError>(
                 self.target(id)?
                     .map(|stored| stored.target.final_programs().clone()),
             )
         };
-        let has_other_programs = programs(from)? != programs(to)?;
+        let has_other_binaries = binaries(from)? != binaries(to)?;
         changes.retain(|change| {
-            !change.is_host_specific() || has_other_programs && names_a_binary(change)
+            !change.is_host_specific() || has_other_binaries && names_a_binary(change)
         });
         Ok(changes)
     }
@@ -176,18 +176,24 @@ mod tests {
     #[test]
     fn one_step_back_and_no_further() {
         #[track_caller]
-        fn check(way: &str, expected: Option<&str>) {
+        fn check(target_sequence: &str, expected: Option<&str>) {
             let directory = tempfile::tempdir().unwrap();
             let store = store_with_targets(&directory);
-            let ids: Vec<TargetId> =
-                way.split(' ').map(|name| TargetId(name.into())).collect();
+            let ids: Vec<TargetId> = target_sequence
+                .split(' ')
+                .map(|name| TargetId(name.into()))
+                .collect();
             let mut before = None;
             for step in ids.windows(2) {
                 before = store
                     .before_last_change(before.as_ref(), &step[0], &step[1])
                     .unwrap();
             }
-            assert_eq!(before, expected.map(|name| TargetId(name.into())), "{way}");
+            assert_eq!(
+                before,
+                expected.map(|name| TargetId(name.into())),
+                "{target_sequence}"
+            );
         }
         check("a", None);
         check("a b", Some("a"));

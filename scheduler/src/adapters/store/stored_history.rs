@@ -26,8 +26,8 @@ impl Store {
                 .map_err(io::Error::other)?,
         };
         let unseal = |sealed: Vec<u8>| {
-            let past = sealed::unseal(&sealed).map(<[u8]>::to_vec);
-            past.ok_or_else(|| io::Error::other("its checksum does not match"))
+            let history = sealed::unseal(&sealed).map(<[u8]>::to_vec);
+            history.ok_or_else(|| io::Error::other("its checksum does not match"))
         };
         sealed.map(unseal).transpose()
     }
@@ -37,8 +37,8 @@ impl Store {
     /// # Errors
     ///
     /// Fails if they cannot be written.
-    pub(crate) fn put_history(&self, past: &[u8]) -> io::Result<()> {
-        let sealed = sealed::seal(past);
+    pub(crate) fn put_history(&self, history: &[u8]) -> io::Result<()> {
+        let sealed = sealed::seal(history);
         match &self.backend {
             Backend::File(_) => {
                 // The file is not synced to disk. The checksum detects an incomplete write.
@@ -67,8 +67,8 @@ fn read(file: PathBuf) -> io::Result<Option<Vec<u8>>> {
     };
     let mut sealed = Vec::new();
     // A longer file is truncated here, and then fails the checksum test.
-    let longest = 2 * HISTORY_LIMIT_BYTES as u64;
-    file.take(longest).read_to_end(&mut sealed)?;
+    let max_bytes = 2 * HISTORY_LIMIT_BYTES as u64;
+    file.take(max_bytes).read_to_end(&mut sealed)?;
     Ok(Some(sealed))
 }
 
@@ -82,9 +82,9 @@ mod tests {
         let open = || Store::open(directory.path()).unwrap();
         let store = open();
         assert_eq!(store.stored_history().unwrap(), None);
-        for past in [&b"once"[..], b"", &[7; HISTORY_LIMIT_BYTES]] {
-            store.put_history(past).unwrap();
-            assert_eq!(store.stored_history().unwrap().as_deref(), Some(past));
+        for history in [&b"once"[..], b"", &[7; HISTORY_LIMIT_BYTES]] {
+            store.put_history(history).unwrap();
+            assert_eq!(store.stored_history().unwrap().as_deref(), Some(history));
         }
         drop(store);
         let file = directory.path().join("scheduler.past");

@@ -14,10 +14,10 @@ use crate::state::published::PublishedReceiver;
 const DISK_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Checks that each member's disk has space for `bytes`. First waits briefly for disk reports that
-/// are newer than `asked_at`.
+/// are newer than `requested_at`.
 pub(super) async fn check(
     published: &PublishedReceiver,
-    asked_at: Timestamp,
+    requested_at: Timestamp,
     bytes: u64,
     flags: disk_space::Flags<'_>,
 ) -> Result<(), String> {
@@ -28,13 +28,13 @@ pub(super) async fn check(
             published
                 .disk_room
                 .get(pod)
-                .is_some_and(|disk| disk.at >= asked_at)
+                .is_some_and(|disk| disk.at >= requested_at)
         })
     });
     drop(timeout(DISK_REPORT_TIMEOUT, are_fresh).await);
     let published = published.borrow();
-    let is_served = !published.status.health.healthy.is_empty();
-    let is_there = |pod| {
+    let has_healthy_member = !published.status.health.healthy.is_empty();
+    let is_host_present = |pod| {
         published
             .state
             .slots()
@@ -45,6 +45,6 @@ pub(super) async fn check(
         .disk_room
         .iter()
         .map(|(pod, disk)| (*pod, *disk))
-        .filter(|(pod, _)| is_there(*pod));
-    disk_space::validate_all(&published.target, disks, bytes, flags, is_served)
+        .filter(|(pod, _)| is_host_present(*pod));
+    disk_space::validate_all(&published.target, disks, bytes, flags, has_healthy_member)
 }

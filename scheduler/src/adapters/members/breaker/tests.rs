@@ -39,13 +39,15 @@ impl Fixture {
             _directory: directory,
         };
         let delays = Arc::clone(&fixture.delays_next_page);
-        let page = move || async move {
+        let metrics_handler = move || async move {
             if delays.swap(false, Ordering::Relaxed) {
                 std::future::pending::<()>().await;
             }
             format!("process_start_time_seconds {starts:?}\n")
         };
-        tokio::spawn(axum::serve(listener, Router::new().fallback(page)).into_future());
+        tokio::spawn(
+            axum::serve(listener, Router::new().fallback(metrics_handler)).into_future(),
+        );
         fixture
     }
 

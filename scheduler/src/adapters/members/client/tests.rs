@@ -114,15 +114,15 @@ async fn error_of<T: fmt::Debug>(
 async fn another_cluster_is_neither_believed_nor_changed() {
     let (mut fixture, other) = tokio::join!(Fixture::new(), Etcd::start("other"));
     let reading = fixture.connect().await;
-    let learning = Client::default().connect(&fixture.url).await.unwrap();
+    let without_expected_id = Client::default().connect(&fixture.url).await.unwrap();
     let writing = fixture.connect().await;
     reading.status().await.unwrap();
-    learning.status().await.unwrap();
+    without_expected_id.status().await.unwrap();
     writing.grant_lease(60).await.unwrap();
-    let untouched = other.raft_index().await;
+    let index_before = other.raft_index().await;
 
     fixture.target_port.send_replace(other.port);
-    for connection in [&reading, &learning] {
+    for connection in [&reading, &without_expected_id] {
         let error = error_of(async || connection.members_as_this_one_knows().await).await;
         assert!(matches!(error, EtcdError::OtherCluster { .. }), "{error}");
     }
@@ -141,7 +141,7 @@ async fn another_cluster_is_neither_believed_nor_changed() {
     ] {
         assert!(matches!(error, EtcdError::OtherCluster { .. }), "{error}");
     }
-    assert_eq!(other.raft_index().await, untouched);
+    assert_eq!(other.raft_index().await, index_before);
 }
 
 #[tokio::test]

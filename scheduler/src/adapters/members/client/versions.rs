@@ -45,6 +45,7 @@ pub(super) enum UnsafeRequest {
 #[derive(Debug)]
 pub(super) struct Versions {
     known: BTreeSet<EtcdVersion>,
+    /// Whether `known` includes the version of every member.
     is_complete: bool,
 }
 
@@ -93,10 +94,13 @@ impl Versions {
     }
 }
 
+/// The safety check of a request that is safe on every etcd version.
 pub(super) fn always(_: &MemberStatus, _: &Versions) -> Result<(), UnsafeRequest> {
     Ok(())
 }
 
+/// Refuses a request that commits a Raft entry without a write, unless all members' versions are
+/// known and free of the bugs that such an entry triggers.
 pub(super) fn for_alarm_list(
     _: &MemberStatus,
     versions: &Versions,
@@ -118,6 +122,7 @@ pub(super) fn for_alarm_list(
     }
 }
 
+/// Refuses `AuthStatus` if a member may not understand it, or if [`for_alarm_list`] refuses.
 pub(super) fn for_auth_status(
     member: &MemberStatus,
     versions: &Versions,
@@ -136,8 +141,8 @@ pub(super) fn for_login(
     member: &MemberStatus,
     versions: &Versions,
 ) -> Result<(), UnsafeRequest> {
-    let own = EtcdVersion::parse(&member.version);
-    for version in versions.known.iter().copied().chain(own) {
+    let member_version = EtcdVersion::parse(&member.version);
+    for version in versions.known.iter().copied().chain(member_version) {
         if let Some(bug) = triggered_by_login(version) {
             return Err(UnsafeRequest::Bug {
                 request: "a login",
@@ -164,10 +169,10 @@ pub(super) fn for_password(
     member: &MemberStatus,
     versions: &Versions,
 ) -> Result<(), UnsafeRequest> {
-    let hashes =
+    let hashes_passwords =
         EtcdVersion::parse(&member.version).is_some_and(|own| own >= HASHES_PASSWORDS);
     match versions.oldest() {
-        Some(oldest) if hashes && oldest < HASHES_PASSWORDS => {
+        Some(oldest) if hashes_passwords && oldest < HASHES_PASSWORDS => {
             Err(UnsafeRequest::NotUnderstood(oldest))
         }
         _ => Ok(()),

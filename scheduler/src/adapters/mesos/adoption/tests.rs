@@ -47,9 +47,9 @@ async fn subscribe() -> Response {
         }),
         ..Default::default()
     };
-    let mut state = BytesMut::new();
-    recordio::encode_record(&subscribed.encode_to_vec(), &mut state);
-    let first = stream::iter([Ok::<_, std::io::Error>(state.freeze())]);
+    let mut record = BytesMut::new();
+    recordio::encode_record(&subscribed.encode_to_vec(), &mut record);
+    let first = stream::iter([Ok::<_, std::io::Error>(record.freeze())]);
     let headers = [
         ("Content-Type", "application/x-protobuf"),
         ("Mesos-Stream-Id", "s1"),
@@ -59,11 +59,11 @@ async fn subscribe() -> Response {
 }
 
 async fn roles(State(MockMaster { hides, .. }): State<MockMaster>) -> Response {
-    let shown = match hides {
+    let visible_roles = match hides {
         "roles" => json!([]),
         _ => json!([{"name": "etcd-role", "weight": 1.0}]),
     };
-    axum::Json(json!({"roles": shown})).into_response()
+    axum::Json(json!({"roles": visible_roles})).into_response()
 }
 
 fn framework(id: &str, name: &str, is_busy: bool) -> get_frameworks::Framework {
@@ -157,7 +157,7 @@ async fn start_scheduler(has_service: bool, hides: &'static str) -> String {
         ..Default::default()
     };
     let (facts, mut received) = facts::channel();
-    let looker = ServiceFinder {
+    let finder = ServiceFinder {
         witness: Witness::of(SessionConfig::new(masters.clone(), service)),
         master: OperatorClient::new(masters, &Access::default()).unwrap(),
         published,
@@ -166,15 +166,15 @@ async fn start_scheduler(has_service: bool, hides: &'static str) -> String {
     };
     let (_lost_state, lost) = watch::channel(LostState::NotRestored);
     let members = Client::default();
-    let first = async {
+    let outcome = async {
         tokio::select! {
             biased;
             Some(Fact::Event(Event::NotAdopted(why))) = received.recv() => why.to_string(),
-            Ok(_) = Box::pin(looker.find_initial_state(lost, &members)) => "subscribes".to_owned(),
+            Ok(_) = Box::pin(finder.find_initial_state(lost, &members)) => "subscribes".to_owned(),
         }
     };
-    let first = tokio::time::timeout(Duration::from_secs(20), first).await;
-    first.expect("the scheduler neither subscribes nor says why")
+    let outcome = tokio::time::timeout(Duration::from_secs(20), outcome).await;
+    outcome.expect("the scheduler neither subscribes nor says why")
 }
 
 #[tokio::test]

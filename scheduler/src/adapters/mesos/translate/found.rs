@@ -65,15 +65,15 @@ impl FrameworkView<'_> {
         let framework_id =
             FrameworkId(framework_id.map(|id| id.value).unwrap_or_default());
         let tasks: Vec<FoundTask> = self.tasks.iter().filter_map(task).collect();
-        let (reserved_as, mut places) =
+        let (reserved_as, mut reservations) =
             self.reservations_of_likeliest_framework(&tasks, target);
         for task in self.tasks {
             // The master does not report the reservations of an unreachable agent, so they are
             // taken from the task's resources.
-            let is_known = |place: &FoundReservation| {
-                place.placement.agent_id.0 == task.agent_id.value
+            let is_known = |reserved: &FoundReservation| {
+                reserved.placement.agent_id.0 == task.agent_id.value
             };
-            if !places.iter().any(is_known) {
+            if !reservations.iter().any(is_known) {
                 let agent = AgentDetails {
                     agent_id: task.agent_id.value.clone(),
                     // The hostname of an unreachable agent is unknown too. The agent ID stands in,
@@ -84,30 +84,30 @@ impl FrameworkView<'_> {
                 let found = agent
                     .service_reservations(&task.resources, target)
                     .into_iter();
-                places.extend(found.map(|(_, place)| place));
+                reservations.extend(found.map(|(_, reserved)| reserved));
             }
         }
-        for place in &mut places {
-            let id = &place.placement.reservation_id;
+        for reserved in &mut reservations {
+            let id = &reserved.placement.reservation_id;
             let used_by = self
                 .tasks
                 .iter()
                 .find(|task| reservation(task) == Some(id.clone()));
             if let Some([Some(client), Some(peer), metrics]) = used_by.and_then(ports) {
-                place.placement.needs.metrics_port = metrics;
-                place.placement.needs.client_port = client;
-                place.placement.needs.peer_port = peer;
+                reserved.placement.needs.metrics_port = metrics;
+                reserved.placement.needs.client_port = client;
+                reserved.placement.needs.peer_port = peer;
             }
-            place.placement.notes.holds = used_by.and_then(labelled_cluster);
+            reserved.placement.notes.holds = used_by.and_then(labelled_cluster);
             let user = used_by.and_then(|task| self.user_of(task));
-            place.placement.user =
+            reserved.placement.user =
                 Some(user.unwrap_or_else(|| self.framework.user.clone()));
         }
         FoundService {
             reserved_as: reserved_as.filter(|it| *it != framework_id),
             framework_id,
             framework_user: self.framework.user.clone(),
-            reservations: places,
+            reservations,
             tasks,
             answers: Vec::new(),
         }
@@ -124,20 +124,26 @@ impl FrameworkView<'_> {
         let mut by_framework: BTreeMap<Option<FrameworkId>, Vec<FoundReservation>> =
             BTreeMap::new();
         for agent in self.agents {
-            for (of, place) in AgentDetails::of(agent)
+            for (framework_id, reservation) in AgentDetails::of(agent)
                 .service_reservations(&agent.total_resources, target)
             {
-                by_framework.entry(of).or_default().push(place);
+                by_framework
+                    .entry(framework_id)
+                    .or_default()
+                    .push(reservation);
             }
         }
-        let is_used = |place: &&FoundReservation| {
-            let id = &place.placement.reservation_id;
+        let is_used = |reservation: &&FoundReservation| {
+            let id = &reservation.placement.reservation_id;
             tasks.iter().any(|task| task.reservation_id == *id)
         };
-        let most = by_framework.into_iter().max_by_key(|(_, places)| {
-            (places.iter().filter(is_used).count(), places.len())
+        let likeliest = by_framework.into_iter().max_by_key(|(_, reservations)| {
+            (
+                reservations.iter().filter(is_used).count(),
+                reservations.len(),
+            )
         });
-        most.unwrap_or_default()
+        likeliest.unwrap_or_default()
     }
 
     fn user_of(&self, task: &v1::Task) -> Option<String> {
@@ -153,19 +159,19 @@ pub(crate) fn own_reservations(
     state: &PersistedState,
     target: &Target,
 ) -> Vec<FoundReservation> {
-    let own = state.reserved_as().or(state.framework_id());
-    let mut places = Vec::new();
+    let own_framework_id = state.reserved_as().or(state.framework_id());
+    let mut reservations = Vec::new();
     for agent in agents {
-        for (framework, mut place) in
+        for (framework, mut reservation) in
             AgentDetails::of(agent).service_reservations(&agent.total_resources, target)
         {
-            if framework.as_ref() == own {
-                place.placement.user = state.framework_user().map(str::to_owned);
-                places.push(place);
+            if framework.as_ref() == own_framework_id {
+                reservation.placement.user = state.framework_user().map(str::to_owned);
+                reservations.push(reservation);
             }
         }
     }
-    places
+    reservations
 }
 
 /// Returns the framework's member tasks that have not terminated and have a label with their etcd
@@ -285,24 +291,28 @@ impl AgentDetails {
             let Some((id, empty)) = offers::reserved(resource, &target.service) else {
                 continue;
             };
-            let (bundle, sample) = found.entry(id).or_insert((empty, resource));
+            let (bundle, representative) = found.entry(id).or_insert((empty, resource));
             offers::add_ours(bundle, resource);
             if offers::persistent_volume(resource).is_some() {
-                *sample = resource;
+                *representative = resource;
             }
         }
-        let places = found.into_iter().filter_map(|(id, (bundle, sample))| {
-            let pod = bundle.pod?;
-            let placement = self.placement(id, pod, &bundle, sample, target)?;
-            Some((
-                bundle.framework_id,
-                FoundReservation {
-                    pod: pod.pod(),
-                    placement,
-                },
-            ))
-        });
-        places.collect()
+        let reservations =
+            found
+                .into_iter()
+                .filter_map(|(id, (bundle, representative))| {
+                    let pod = bundle.pod?;
+                    let placement =
+                        self.placement(id, pod, &bundle, representative, target)?;
+                    Some((
+                        bundle.framework_id,
+                        FoundReservation {
+                            pod: pod.pod(),
+                            placement,
+                        },
+                    ))
+                });
+        reservations.collect()
     }
 
     fn placement(
@@ -310,10 +320,10 @@ impl AgentDetails {
         reservation_id: ReservationId,
         pod: SlotName,
         bundle: &ReservedBundle,
-        sample: &v1::Resource,
+        representative: &v1::Resource,
         target: &Target,
     ) -> Option<Placement> {
-        let (top, below) = sample.reservations.split_last()?;
+        let (top, below) = representative.reservations.split_last()?;
         let volume = bundle.volumes.iter().next();
         let address = match self.address.is_empty() {
             true => String::new(),
@@ -332,7 +342,7 @@ impl AgentDetails {
                 }
                 None => target.needs,
             },
-            disk: disks::source(sample)
+            disk: disks::source(representative)
                 .zip(volume)
                 .map(|(source, (_, &size))| Disk { source, size }),
             role: top.role.clone(),

@@ -53,43 +53,52 @@ pub(crate) struct FreeableReservation(IdleReservation);
 /// service known to Mesos. `service` is the name of this service.
 pub(crate) fn find(
     agents: &[Agent],
-    known: &GetFrameworks,
+    frameworks: &GetFrameworks,
     (service, state): (&str, &PersistedState),
 ) -> Vec<IdleReservation> {
-    let own = state.framework_id().map(|id| id.0.as_str());
-    let made_for = state.reserved_as().map(|id| id.0.as_str());
-    let is_named = |it: &Framework, found: &IdleReservation| {
+    let own_framework_id = state.framework_id().map(|id| id.0.as_str());
+    let reserved_as = state.reserved_as().map(|id| id.0.as_str());
+    let may_own = |it: &Framework, found: &IdleReservation| {
         let info = &it.framework_info;
         info.name == found.service || id(info) == found.framework_id.as_deref()
     };
     // A disconnected framework with this service's name is an earlier framework of this service
     // whose scheduler is gone, so it does not count as another service.
-    let is_another = |it: &Framework| {
+    let is_other_service = |it: &Framework| {
         let info = &it.framework_info;
-        id(info) != own && (info.name != service || it.connected)
+        id(info) != own_framework_id && (info.name != service || it.connected)
     };
     // A master that hides frameworks from this scheduler also hides the scheduler's own framework.
     // A scheduler without state has no framework yet, but it has already checked that none are
     // hidden.
-    let shows_us = |it: &Framework| id(&it.framework_info) == own;
-    let shows_all = !state.has_begun() || known.frameworks.iter().any(shows_us);
+    let is_own_framework = |it: &Framework| id(&it.framework_info) == own_framework_id;
+    let are_all_visible =
+        !state.has_begun() || frameworks.frameworks.iter().any(is_own_framework);
     let is_removed = |found: &IdleReservation| {
-        let of = found.framework_id.as_deref();
-        let mut removed = known.completed_frameworks.iter();
-        let mut registered = known.frameworks.iter();
-        let is_of_earlier_framework =
-            found.service == service && of.is_some() && of != own && of != made_for;
-        if !shows_all || !is_of_earlier_framework {
+        let framework_id = found.framework_id.as_deref();
+        let mut removed = frameworks.completed_frameworks.iter();
+        let mut registered = frameworks.frameworks.iter();
+        let is_of_earlier_framework = found.service == service
+            && framework_id.is_some()
+            && framework_id != own_framework_id
+            && framework_id != reserved_as;
+        if !are_all_visible || !is_of_earlier_framework {
             return false;
         }
-        let is_listed_as_removed = removed.any(|it| id(&it.framework_info) == of);
+        let is_listed_as_removed =
+            removed.any(|it| id(&it.framework_info) == framework_id);
         is_listed_as_removed
-            && !registered.any(|it| id(&it.framework_info) != own && is_named(it, found))
+            && !registered.any(|it| {
+                id(&it.framework_info) != own_framework_id && may_own(it, found)
+            })
     };
     let found = agents.iter().flat_map(idle_reservations);
     let found = found.filter(|found| {
-        let mut others = known.frameworks.iter().filter(|it| is_another(it));
-        !state.has_reservation(&found.id) && !others.any(|it| is_named(it, found))
+        let mut others = frameworks
+            .frameworks
+            .iter()
+            .filter(|it| is_other_service(it));
+        !state.has_reservation(&found.id) && !others.any(|it| may_own(it, found))
     });
     found
         .map(|found| IdleReservation {

@@ -56,7 +56,7 @@ impl Store {
             return Ok(pods);
         };
         let target = self.target(stored.state.target())?;
-        let wanted = target.and_then(|stored| stored.target.program.executor);
+        let target_executor = target.and_then(|stored| stored.target.program.executor);
         let is_scheduler_outdated = self
             .release_of_last_scheduler()
             .is_some_and(|release| release < OLDEST_SUPPORTED);
@@ -72,7 +72,7 @@ impl Store {
                     pods.insert(slot.pod().slot());
                     continue;
                 };
-                let is_being_replaced = wanted
+                let is_being_replaced = target_executor
                     .as_ref()
                     .is_some_and(|it| it.sha256 != executor.sha256);
                 let is_outdated = match release_of_copy(state_dir, &executor.sha256).await
@@ -93,8 +93,8 @@ impl Store {
     pub(super) fn release_of_last_scheduler(&self) -> Option<Release> {
         let packed = self.stored_history().ok()??;
         let json = zstd::Decoder::new(&packed[..]).ok()?.take(PAST_BYTES);
-        let past: Value = serde_json::from_reader(BufReader::new(json)).ok()?;
-        let mut events = past["events"].as_array()?.iter();
+        let history: Value = serde_json::from_reader(BufReader::new(json)).ok()?;
+        let mut events = history["events"].as_array()?.iter();
         let start = events.rfind(|event| event["what"]["kind"] == "scheduler_started")?;
         parse_release(start["what"]["version"].as_str()?)
     }

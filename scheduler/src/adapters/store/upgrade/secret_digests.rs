@@ -40,11 +40,11 @@ impl Store {
 }
 
 fn stretch(secret: &mut Value, key: &str) {
-    if let Some(quick) = secret["digest"].as_str()
-        && !quick.starts_with(STRETCHED)
+    if let Some(fast_digest) = secret["digest"].as_str()
+        && !fast_digest.starts_with(STRETCHED)
         && secret["is_required"] == false
     {
-        let slow = digest(quick.as_bytes(), key, PASSWORD_ITERATIONS);
-        secret["digest"] = json!(format!("{STRETCHED}{slow}"));
+        let stretched = digest(fast_digest.as_bytes(), key, PASSWORD_ITERATIONS);
+        secret["digest"] = json!(format!("{STRETCHED}{stretched}"));
     }
 }

@@ -52,23 +52,24 @@ fn start(store: &Store, changes: &Value) -> Result<InitialState, StartupError> {
     let file = etcd_config::merged(last.unwrap(), changes).to_string();
     let given = GivenOptions::parse(file.as_bytes(), &Origin::Stored).unwrap();
     let target = store.load()?.unwrap().state.target().clone();
-    let of_process = store.options(&target)?.unwrap();
-    let started = StartOptions {
-        options: given.applied_to(&Options::default().in_process_of(&of_process)),
+    let process_options = store.options(&target)?.unwrap();
+    let start_options = StartOptions {
+        options: given.applied_to(&Options::default().in_process_of(&process_options)),
         given,
         marathon: Default::default(),
     };
-    let mut programs = store.target(&target)?.unwrap().target.program;
-    programs.executor.as_mut().unwrap().sha256 = "e".repeat(64).parse().unwrap();
-    let served = InspectionFindings::from(Binaries::from(programs));
-    begin(store, &started, &served)
+    let mut binaries = store.target(&target)?.unwrap().target.program;
+    binaries.executor.as_mut().unwrap().sha256 = "e".repeat(64).parse().unwrap();
+    let findings = InspectionFindings::from(Binaries::from(binaries));
+    begin(store, &start_options, &findings)
 }
 
 /// A state in which every step of the upgrade has something to write.
 fn state_for_all_steps() -> State {
     let state = State::with("entries/partial-restore.running.json");
-    let quick = json!([{"digest": "ffab61b68fa3be93", "is_required": false}]);
-    let digests = json!({"key": "key", "current": {"scheduler.mesos_credential": quick}});
+    let fast_digests = json!([{"digest": "ffab61b68fa3be93", "is_required": false}]);
+    let digests =
+        json!({"key": "key", "current": {"scheduler.mesos_credential": fast_digests}});
     let entry = json!({"format": 1, "value": digests});
     state
         .open()
@@ -154,15 +155,15 @@ fn a_start_with_refused_options_changes_nothing() {
 
 #[test]
 fn every_record_of_1_7_0_is_converted_once() {
-    for moment in ["", ".forming", ".replacing", ".saving", ".staging"] {
-        let state = State::with(&format!("entries/current{moment}.json"));
+    for suffix in ["", ".forming", ".replacing", ".saving", ".staging"] {
+        let state = State::with(&format!("entries/current{suffix}.json"));
         let store = state.open();
         let before = store.load().unwrap().unwrap();
-        assert!(store.needs_upgrade().unwrap(), "{moment}");
+        assert!(store.needs_upgrade().unwrap(), "{suffix}");
         for _ in 0..2 {
-            assert_eq!(store.upgrade().unwrap(), before.version + 1, "{moment}");
+            assert_eq!(store.upgrade().unwrap(), before.version + 1, "{suffix}");
         }
-        assert!(!store.needs_upgrade().unwrap(), "{moment}");
+        assert!(!store.needs_upgrade().unwrap(), "{suffix}");
         assert_eq!(store.load().unwrap().unwrap().state, before.state);
     }
 }
@@ -234,8 +235,8 @@ fn set_executor(store: &Store, executor: Value) {
 fn set_last_scheduler(store: &Store, version: &str) {
     let start =
         |version| json!({"what": {"kind": "scheduler_started", "version": version}});
-    let past = json!({"format": 1, "events": [start("1.5.0"), start(version)]});
-    let packed = zstd::bulk::compress(past.to_string().as_bytes(), 0).unwrap();
+    let history = json!({"format": 1, "events": [start("1.5.0"), start(version)]});
+    let packed = zstd::bulk::compress(history.to_string().as_bytes(), 0).unwrap();
     store.put_history(&packed).unwrap();
 }
 
@@ -250,8 +251,8 @@ async fn executors_from_before_1_7_0_prevent_the_upgrade() {
             .unwrap()
     };
     assert_eq!(obstacle().await, None, "without events");
-    let past = release::read("state/scheduler.past");
-    fs::write(state.directory().join("scheduler.past"), past).unwrap();
+    let history = release::read("state/scheduler.past");
+    fs::write(state.directory().join("scheduler.past"), history).unwrap();
     assert_eq!(store.release_of_last_scheduler(), Some((1, 7)));
     assert_eq!(obstacle().await, None);
 

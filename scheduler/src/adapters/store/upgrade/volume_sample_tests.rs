@@ -14,13 +14,13 @@ fn sample(name: &str) -> Value {
     serde_json::from_slice(&release::read(name)).unwrap()
 }
 
-fn converted(record: &Value, saves: Value) -> PersistedState {
+fn converted(old_state: &Value, saves: Value) -> PersistedState {
     let retained_volumes = serde_json::from_value(saves).unwrap();
     let entries = Entries {
         retained_volumes,
         ..Entries::default()
     };
-    convert(record, entries, &Default::default(), None).unwrap()
+    convert(old_state, entries, &Default::default(), None).unwrap()
 }
 
 /// Converts a state of 1.7.0 in which a volume was due for release, adds that volume to `model`,
@@ -31,18 +31,18 @@ fn due_volume(
     change: impl FnOnce(&mut Value, &Value),
     save: Option<Value>,
 ) -> Row {
-    let mut record = sample("entries/current.json")["record"].clone();
-    let former = &mut record["abandoned"][0];
+    let mut old_state = sample("entries/current.json")["record"].clone();
+    let former = &mut old_state["abandoned"][0];
     (former["awaits_approval"], former["can_be_missed"]) = (json!(false), json!(true));
     let (id, members) = (
         former["placement"]["reservation_id"].clone(),
         former["superseded"].clone(),
     );
-    record["replaced"] = json!([]);
-    change(&mut record, &id);
+    old_state["replaced"] = json!([]);
+    change(&mut old_state, &id);
     let saves = save.map(|outcome| json!({"reservation_id": id, "former_members": members, "outcome": outcome}));
 
-    let state = converted(&record, saves.into_iter().collect());
+    let state = converted(&old_state, saves.into_iter().collect());
     *model.state.edit_left_volumes() = state.left_volumes()[..1].to_vec();
     *model.state.edit_replaced() = state.replaced().to_vec();
     volumes::rows(&model).pop().unwrap()
@@ -75,26 +75,26 @@ fn a_volume_that_was_due_for_release_needs_a_quorum() {
 fn nothing_that_was_protected_becomes_deletable() {
     type Change = fn(&mut Value, &Value);
     let changes: [(&str, Change); 7] = [
-        ("retained", |record, _| {
-            record["abandoned"][0]["awaits_approval"] = json!(true)
+        ("retained", |old_state, _| {
+            old_state["abandoned"][0]["awaits_approval"] = json!(true)
         }),
-        ("not replaced", |record, _| {
-            record["abandoned"][0]["can_be_missed"] = json!(false)
+        ("not replaced", |old_state, _| {
+            old_state["abandoned"][0]["can_be_missed"] = json!(false)
         }),
-        ("fenced", |record, id| {
-            record["unread_volumes"] = json!([id])
+        ("fenced", |old_state, id| {
+            old_state["unread_volumes"] = json!([id])
         }),
-        ("unwritable", |record, id| {
-            record["volume_faults"] = json!({id.as_str().unwrap(): "Unwritable"})
+        ("unwritable", |old_state, id| {
+            old_state["volume_faults"] = json!({id.as_str().unwrap(): "Unwritable"})
         }),
-        ("unreported", |record, id| {
-            record["replaced"] = replaced(id, false, saved_through(50))
+        ("unreported", |old_state, id| {
+            old_state["replaced"] = replaced(id, false, saved_through(50))
         }),
-        ("set aside", |record, id| {
-            record["replaced"] = replaced(id, true, json!([]))
+        ("set aside", |old_state, id| {
+            old_state["replaced"] = replaced(id, true, json!([]))
         }),
-        ("newer than its backup", |record, id| {
-            record["replaced"] = replaced(id, true, saved_through(39))
+        ("newer than its backup", |old_state, id| {
+            old_state["replaced"] = replaced(id, true, saved_through(39))
         }),
     ];
     let backup = json!({"saved": [{"id": "1", "is_database_only": false}]});
@@ -113,9 +113,9 @@ fn nothing_that_was_protected_becomes_deletable() {
 
 #[test]
 fn a_save_of_release_1_6_0_names_no_backup_and_counts_as_none() {
-    let change = |record: &mut Value, id: &Value| {
-        record["abandoned"][0]["awaits_approval"] = json!(true);
-        record["replaced"] = replaced(id, true, saved_through(40));
+    let change = |old_state: &mut Value, id: &Value| {
+        old_state["abandoned"][0]["awaits_approval"] = json!(true);
+        old_state["replaced"] = replaced(id, true, saved_through(40));
     };
     assert!(
         due_volume(samples::healthy_model(), change, None)
@@ -129,7 +129,8 @@ fn a_save_that_1_7_0_has_not_finished_has_failed() {
     let outcome =
         sample("entries/retained-volumes.saving.json")["value"][0]["outcome"].clone();
     // During a save, release 1.7.0 lists the volume in `unread_volumes`.
-    let change = |record: &mut Value, id: &Value| record["unread_volumes"] = json!([id]);
+    let change =
+        |old_state: &mut Value, id: &Value| old_state["unread_volumes"] = json!([id]);
     let row = due_volume(samples::healthy_model(), change, Some(outcome));
     assert!(matches!(row.state, VolumeState::Failed(_)), "{row:?}");
 }
@@ -137,10 +138,10 @@ fn a_save_that_1_7_0_has_not_finished_has_failed() {
 #[test]
 fn a_copy_in_a_slot_stays_unless_it_was_released() {
     for (index, expected) in [(39, Custody::Unsaved), (40, Custody::Discarded)] {
-        let mut record = sample("entries/current.json")["record"].clone();
-        let id = record["pods"]["0"]["placement"]["reservation_id"].clone();
-        record["replaced"] = replaced(&id, true, saved_through(index));
-        let state = converted(&record, json!([]));
+        let mut old_state = sample("entries/current.json")["record"].clone();
+        let id = old_state["pods"]["0"]["placement"]["reservation_id"].clone();
+        old_state["replaced"] = replaced(&id, true, saved_through(index));
+        let state = converted(&old_state, json!([]));
         let volume = state.volumes().next().unwrap();
         assert_eq!(volume.contents().copies[0].custody, expected);
     }

@@ -15,22 +15,22 @@ pub(super) async fn of(client: &Client, path: &str) -> Result<Vec<Acl>, Error> {
 /// has no foreign children.
 pub(super) async fn own_paths(
     client: &Client,
-    place: &ZooKeeperPlace,
+    location: &ZooKeeperPlace,
 ) -> Result<Vec<String>, Error> {
     let mut paths = Vec::new();
     let mut is_root_shared = false;
-    for name in within(client.list_children(&place.path)).await? {
+    for name in within(client.list_children(&location.path)).await? {
         if !own_nodes().any(|own| own == name) {
             is_root_shared = true;
             continue;
         }
-        let path = format!("{}/{name}", place.path);
+        let path = format!("{}/{name}", location.path);
         let children = within(client.list_children(&path)).await?;
         paths.extend(children.iter().map(|child| format!("{path}/{child}")));
         paths.push(path);
     }
     if !is_root_shared {
-        paths.push(place.path.clone());
+        paths.push(location.path.clone());
     }
     Ok(paths)
 }
@@ -39,23 +39,23 @@ pub(super) async fn own_paths(
 /// whether any node remains world-writable.
 pub(super) async fn restrict(
     client: &Client,
-    place: &ZooKeeperPlace,
+    location: &ZooKeeperPlace,
 ) -> Result<bool, Error> {
-    let mut is_open = false;
-    for path in own_paths(client, place).await? {
+    let mut stays_world_writable = false;
+    for path in own_paths(client, location).await? {
         if !is_world_writable(client, &path).await? {
             continue;
         }
-        if place.credentials.is_none() {
+        if location.credentials.is_none() {
             return Ok(true);
         }
         match within(client.set_acl(&path, &Acls::creator_all(), None)).await {
             Ok(_) | Err(Error::NoNode) => {}
-            Err(Error::NoAuth) => is_open = true,
+            Err(Error::NoAuth) => stays_world_writable = true,
             Err(error) => return Err(error),
         }
     }
-    Ok(is_open)
+    Ok(stays_world_writable)
 }
 
 async fn is_world_writable(client: &Client, path: &str) -> Result<bool, Error> {

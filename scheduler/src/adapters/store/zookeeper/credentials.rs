@@ -60,6 +60,7 @@ impl Credentials {
         })
     }
 
+    /// Returns every line that the credentials have had since this scheduler started.
     pub(super) fn all_seen(&self) -> Vec<CredentialLine> {
         let mut seen = self.seen.lock();
         seen.extend(self.file.current().iter().cloned());
@@ -142,12 +143,12 @@ pub(crate) enum StateAccess {
 /// ZooKeeper cannot remove a login from a session.
 pub(super) async fn authenticate(
     client: &Client,
-    place: &ZooKeeperPlace,
+    location: &ZooKeeperPlace,
 ) -> Result<(), Error> {
-    let Some(credentials) = &place.credentials else {
+    let Some(credentials) = &location.credentials else {
         return Ok(());
     };
-    for line in place.lines().iter() {
+    for line in location.lines().iter() {
         let login = (client.session_id().0, line.clone());
         if !credentials.logins.lock().await.contains(&login) {
             within(client.auth("digest", line.as_bytes())).await?;
@@ -161,14 +162,14 @@ impl ZooKeeper {
     /// Tests in a new session whether the current credentials file gives access to the state. Also
     /// authenticates the existing session with any new lines of the file.
     pub(crate) fn state_access(&self) -> Result<StateAccess, StoreError> {
-        let (client, place, records) = (
+        let (client, location, records) = (
             self.client(),
             self.place.clone(),
             self.table(Table::Records),
         );
         let access = self.ask(async move {
-            authenticate(&client, &place).await?;
-            match connect_as(&place, &place.lines())
+            authenticate(&client, &location).await?;
+            match connect_as(&location, &location.lines())
                 .await?
                 .list_children(&records)
                 .await
@@ -206,14 +207,14 @@ impl ZooKeeper {
 
 /// Updates the ACLs in ZooKeeper whenever the credentials file changes, and records which other
 /// users have access. Runs while the store is open.
-pub(super) async fn sync_acls(place: ZooKeeperPlace, lock: Arc<Lock>) {
-    let mut settled = Arc::<Vec<CredentialLine>>::default();
+pub(super) async fn sync_acls(location: ZooKeeperPlace, lock: Arc<Lock>) {
+    let mut synced_lines = Arc::<Vec<CredentialLine>>::default();
     let mut changes = credential_file::Changes::subscribe();
     loop {
-        let lines = place.lines();
-        if lines != settled && lock.is_leader() {
-            match update_acls(&lock.client(), &place, &lines).await {
-                Ok(true) => settled = lines,
+        let lines = location.lines();
+        if lines != synced_lines && lock.is_leader() {
+            match update_acls(&lock.client(), &location, &lines).await {
+                Ok(true) => synced_lines = lines,
                 Ok(false) => {}
                 Err(Error::NoAuth) => {
                     warn!("cannot update the ACLs in ZooKeeper: {REFUSES}")
@@ -221,8 +222,8 @@ pub(super) async fn sync_acls(place: ZooKeeperPlace, lock: Arc<Lock>) {
                 Err(error) => warn!(%error, "cannot update the ACLs in ZooKeeper"),
             }
         }
-        if !settled.is_empty()
-            && let Ok(users) = within(other_users(&lock.client(), &place)).await
+        if !synced_lines.is_empty()
+            && let Ok(users) = within(other_users(&lock.client(), &location)).await
         {
             lock.0.lock().other_users = users;
         }
@@ -239,13 +240,13 @@ fn user_of(line: &str) -> &str {
 /// data of the lock's parent node, since another scheduler may have to finish a password rotation.
 async fn own_users(
     client: &Client,
-    place: &ZooKeeperPlace,
+    location: &ZooKeeperPlace,
 ) -> Result<BTreeSet<String>, Error> {
-    let path = format!("{}/lock", place.path);
+    let path = format!("{}/lock", location.path);
     let (data, _) = client.get_data(&path).await?;
     let stored: BTreeSet<String> = serde_json::from_slice(&data).unwrap_or_default();
     let mut users = stored.clone();
-    users.extend(place.lines().iter().map(|line| user_of(line).to_owned()));
+    users.extend(location.lines().iter().map(|line| user_of(line).to_owned()));
     if users != stored {
         client
             .set_data(&path, &serde_json::to_vec(&users).unwrap_or_default(), None)
@@ -256,13 +257,13 @@ async fn own_users(
 
 async fn other_users(
     client: &Client,
-    place: &ZooKeeperPlace,
+    location: &ZooKeeperPlace,
 ) -> Result<BTreeSet<String>, Error> {
-    let own = own_users(client, place).await?;
-    let records = format!("{}/{}", place.path, Table::Records.name());
+    let own = own_users(client, location).await?;
+    let records = format!("{}/{}", location.path, Table::Records.name());
     let mut others = BTreeSet::new();
     for path in [
-        &place.path,
+        &location.path,
         &records,
         &format!("{records}/{}", super::super::STATE_KEY),
     ] {
@@ -284,29 +285,29 @@ async fn other_users(
 /// the next pass.
 async fn update_acls(
     client: &Client,
-    place: &ZooKeeperPlace,
+    location: &ZooKeeperPlace,
     lines: &[CredentialLine],
 ) -> Result<bool, Error> {
-    authenticate(client, place).await?;
-    let wanted: Vec<Acl> = lines.iter().map(|line| full_access(line)).collect();
-    let users = within(own_users(client, place)).await?;
-    let is_password = |entry: &Acl| {
+    authenticate(client, location).await?;
+    let desired_entries: Vec<Acl> = lines.iter().map(|line| full_access(line)).collect();
+    let users = within(own_users(client, location)).await?;
+    let is_own_password_entry = |entry: &Acl| {
         entry.scheme() == "digest"
             && entry.permission() == Permission::ALL
             && users.contains(user_of(entry.id()))
     };
     let (mut is_settled, mut outdated) = (true, Vec::new());
-    for path in acl::own_paths(client, place).await? {
+    for path in acl::own_paths(client, location).await? {
         let mut entries = match within(acl::of(client, &path)).await {
             Err(Error::NoNode) => continue,
             entries => entries?,
         };
         // Skip a node that `acl::restrict` could not restrict to the scheduler's users. `doctor`
         // reports it.
-        if !entries.iter().any(is_password) {
+        if !entries.iter().any(is_own_password_entry) {
             continue;
         }
-        let missing: Vec<Acl> = wanted
+        let missing: Vec<Acl> = desired_entries
             .iter()
             .filter(|entry| !entries.contains(entry))
             .cloned()
@@ -318,7 +319,7 @@ async fn update_acls(
         }
         if entries
             .iter()
-            .any(|entry| is_password(entry) && !wanted.contains(entry))
+            .any(|entry| is_own_password_entry(entry) && !desired_entries.contains(entry))
         {
             outdated.push((path, entries));
         }
@@ -326,14 +327,14 @@ async fn update_acls(
     if outdated.is_empty() {
         return Ok(is_settled);
     }
-    let fingerprints = place.fingerprints();
+    let fingerprints = location.fingerprints();
     let has_a_line = |standby: &StandbyReport| {
         standby
             .secrets
             .iter()
             .any(|secret| fingerprints.contains(secret))
     };
-    if !within(standbys::list(client, &place.path))
+    if !within(standbys::list(client, &location.path))
         .await?
         .iter()
         .all(has_a_line)
@@ -342,15 +343,15 @@ async fn update_acls(
     }
     // Use a new session that has only the current lines, and let the server derive the ACL entries
     // from it. This locks nobody out even if the server uses another digest algorithm.
-    let session = connect_as(place, lines).await?;
+    let session = connect_as(location, lines).await?;
     let mut is_other_digest = false;
     for (path, mut entries) in outdated {
-        entries.retain(|entry| !is_password(entry));
+        entries.retain(|entry| !is_own_password_entry(entry));
         entries.push(Acl::new(Permission::ALL, AuthId::authed()));
         set_acl(&session, &path, &entries).await?;
         is_other_digest |= within(acl::of(&session, &path))
             .await
-            .is_ok_and(|entries| !entries.contains(&wanted[0]));
+            .is_ok_and(|entries| !entries.contains(&desired_entries[0]));
     }
     info!("ZooKeeper now refuses the passwords that {OPTION} no longer has");
     Ok(is_other_digest)

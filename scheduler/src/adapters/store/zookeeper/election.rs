@@ -99,15 +99,15 @@ impl HeldLock {
 
 /// Confirms the lock periodically for as long as the store is open, and reacquires it if the
 /// session has expired. Ordinary writes to the store count as confirmations too.
-pub(super) async fn keep_lock(place: ZooKeeperPlace, shared: Arc<Lock>) {
+pub(super) async fn keep_lock(location: ZooKeeperPlace, shared: Arc<Lock>) {
     let held = &shared.0;
     loop {
-        let (lock, sure_since) = {
+        let (lock, confirmed_at) = {
             let held = held.lock();
             (Arc::clone(&held.lock), held.confirmed_at)
         };
-        let pause = lock.client().session_timeout() / CONFIRMATIONS_PER_SESSION;
-        let left = pause.saturating_sub(sure_since.elapsed());
+        let interval = lock.client().session_timeout() / CONFIRMATIONS_PER_SESSION;
+        let left = interval.saturating_sub(confirmed_at.elapsed());
         if !left.is_zero() {
             tokio::time::sleep(left).await;
             continue;
@@ -119,17 +119,17 @@ pub(super) async fn keep_lock(place: ZooKeeperPlace, shared: Arc<Lock>) {
                 continue;
             }
             Err(Error::NoNode | Error::SessionExpired | Error::ClientClosed) => {
-                if place.is_standby {
+                if location.is_standby {
                     // A scheduler that was started as a standby does not reacquire the lock here.
                     // It rejoins the queue later, with no state left from its time as leader.
                     held.lock().was_lost = true;
                     return;
                 }
-                match acquire_lock(&place, None).await {
-                    Ok(again) => {
+                match acquire_lock(&location, None).await {
+                    Ok(reacquired) => {
                         *held.lock() = HeldLock {
                             was_lost: true,
-                            ..again
+                            ..reacquired
                         };
                         continue;
                     }
@@ -139,7 +139,7 @@ pub(super) async fn keep_lock(place: ZooKeeperPlace, shared: Arc<Lock>) {
             Err(error) => Trouble::of(error),
         };
         held.lock().trouble = Some(trouble);
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(interval).await;
     }
 }
 
@@ -154,25 +154,27 @@ async fn confirm_lock(lock: &OwnedLockClient) -> Result<(), Error> {
 
 /// Connects to ZooKeeper, creates any missing nodes of the store, and waits for the leader lock.
 pub(super) async fn acquire_lock(
-    place: &ZooKeeperPlace,
+    location: &ZooKeeperPlace,
     standby: Option<watch::Receiver<Readiness>>,
 ) -> Result<HeldLock, Trouble> {
-    let client = connect(place).await?;
-    let options = CreateMode::Persistent.with_acls(acls(place));
-    let locks = format!("{}/lock", place.path);
-    let tables = Table::ALL.map(|table| format!("{}/{}", place.path, table.name()));
-    for path in tables.iter().chain([&locks]) {
+    let client = connect(location).await?;
+    let options = CreateMode::Persistent.with_acls(acls(location));
+    let queue_path = format!("{}/lock", location.path);
+    let tables = Table::ALL.map(|table| format!("{}/{}", location.path, table.name()));
+    for path in tables.iter().chain([&queue_path]) {
         within(client.mkdir(path, &options)).await?;
     }
     let lock = match standby {
-        None => wait_for_lock(&client, place, &locks, Some(WAIT_FOR_LOCK)).await?,
+        None => {
+            wait_for_lock(&client, location, &queue_path, Some(WAIT_FOR_LOCK)).await?
+        }
         Some(mut readiness) => {
             // This future must outlive `leave_queue`, because cancelling a wait for the lock breaks
             // the connection to ZooKeeper 3.4.
             let mut contending = std::pin::pin!(wait_as_standby(
                 &client,
-                place,
-                &locks,
+                location,
+                &queue_path,
                 readiness.clone()
             ));
             let stopping = async {
@@ -184,13 +186,13 @@ pub(super) async fn acquire_lock(
             tokio::select! {
                 lock = &mut contending => lock?,
                 _ = stopping => {
-                    within(leave_queue(&client, &locks)).await?;
+                    within(leave_queue(&client, &queue_path)).await?;
                     return Err(Trouble::of("the scheduler is stopping"));
                 }
             }
         }
     };
-    let is_world_writable = acl::restrict(&client, place).await?;
+    let is_world_writable = acl::restrict(&client, location).await?;
     // The connected server may lag behind the writes of the previous lock holder. A write makes it
     // catch up.
     let started_at = Uptime::now();
@@ -210,12 +212,12 @@ pub(super) async fn acquire_lock(
 /// the lock's holder.
 async fn wait_for_lock(
     client: &Client,
-    place: &ZooKeeperPlace,
-    locks: &str,
+    location: &ZooKeeperPlace,
+    queue_path: &str,
     limit: Option<Duration>,
 ) -> Result<OwnedLockClient, Trouble> {
-    let (holder, prefix) = (holder(), LockPrefix::new_curator(locks, "lock-")?);
-    let acl = within(acl::of(client, locks)).await?;
+    let (holder, prefix) = (holder(), LockPrefix::new_curator(queue_path, "lock-")?);
+    let acl = within(acl::of(client, queue_path)).await?;
     let options = LockOptions::new(Acls::new(&acl));
     let mut lock = std::pin::pin!(client.lock(prefix, holder.as_bytes(), options));
     let (started, mut logged) = (Instant::now(), None);
@@ -227,10 +229,10 @@ async fn wait_for_lock(
         }
         // An error can be ignored: the next iteration retries, and the wait for the lock itself
         // reports a lost session.
-        let _ = credentials::authenticate(client, place).await;
+        let _ = credentials::authenticate(client, location).await;
         // Get the holder's name while still waiting, because cancelling the wait breaks the
         // connection to ZooKeeper 3.4.
-        let active = within(lock_holder_name(client, locks)).await;
+        let active = within(lock_holder_name(client, queue_path)).await;
         let active = active.unwrap_or_else(|_| "another scheduler".to_owned());
         if limit.is_some_and(|limit| started.elapsed() >= limit) {
             return Err(Trouble::HeldBy(active));
@@ -248,20 +250,20 @@ async fn wait_for_lock(
 /// a standby that is ready, and rejoin the end of the queue.
 async fn wait_as_standby(
     client: &Client,
-    place: &ZooKeeperPlace,
-    locks: &str,
+    location: &ZooKeeperPlace,
+    queue_path: &str,
     readiness: watch::Receiver<Readiness>,
 ) -> Result<OwnedLockClient, Trouble> {
     let mut changes = credential_file::Changes::subscribe();
     loop {
-        let lock = wait_for_lock(client, place, locks, None).await?;
+        let lock = wait_for_lock(client, location, queue_path, None).await?;
         let since = Instant::now();
         loop {
             let own = *readiness.borrow();
             if own == Readiness::Ready {
                 return Ok(lock);
             }
-            let others = within(standbys::list(client, &place.path)).await?;
+            let others = within(standbys::list(client, &location.path)).await?;
             match takes_over(own, &others, since.elapsed() >= WAIT_FOR_READY_STANDBY) {
                 Some(true) => return Ok(lock),
                 Some(false) => break,
@@ -280,12 +282,12 @@ async fn wait_as_standby(
 /// `None` if it should wait longer before deciding. An unready scheduler is better than none, so it
 /// keeps the lock in the end if no other standby is ready.
 fn takes_over(
-    own: Readiness,
+    readiness: Readiness,
     others: &[StandbyReport],
     has_waited: bool,
 ) -> Option<bool> {
     let is_other_ready = others.iter().any(|other| other.status.is_ready());
-    match own {
+    match readiness {
         Readiness::Rejected => Some(false),
         Readiness::Unknown if others.is_empty() => Some(true),
         Readiness::NotReady if is_other_ready => Some(false),
@@ -295,9 +297,9 @@ fn takes_over(
 
 /// Deletes this session's nodes from the lock's queue. If they stayed until the session expires,
 /// they would delay a takeover.
-async fn leave_queue(client: &Client, locks: &str) -> Result<(), Error> {
-    for name in client.list_children(locks).await? {
-        let path = format!("{locks}/{name}");
+async fn leave_queue(client: &Client, queue_path: &str) -> Result<(), Error> {
+    for name in client.list_children(queue_path).await? {
+        let path = format!("{queue_path}/{name}");
         if client
             .check_stat(&path)
             .await?
@@ -323,12 +325,12 @@ pub(crate) fn holder() -> String {
 /// the lock.
 pub(super) async fn lock_holder_name(
     client: &Client,
-    locks: &str,
+    queue_path: &str,
 ) -> Result<String, Error> {
-    let names = client.list_children(locks).await?;
+    let names = client.list_children(queue_path).await?;
     let number = |name: &String| name.rsplit('-').next().map(str::to_owned);
     let first = names.into_iter().min_by_key(number).ok_or(Error::NoNode)?;
-    let (text, _) = client.get_data(&format!("{locks}/{first}")).await?;
+    let (text, _) = client.get_data(&format!("{queue_path}/{first}")).await?;
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
 

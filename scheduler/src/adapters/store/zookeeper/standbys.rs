@@ -73,13 +73,13 @@ impl ZooKeeper {
         report.status.name = holder();
         let json = serde_json::to_vec(&report).unwrap_or_default();
         let client = self.client();
-        let locks = format!("{}/lock", self.place.path);
+        let queue_path = format!("{}/lock", self.place.path);
         let parent = format!("{}/{NODE}", self.place.path);
         let path = format!("{parent}/{}", client.session_id());
         let written = self.ask(async move {
             match client.set_data(&path, &json, None).await {
                 Err(Error::NoNode) => {
-                    let acl = acl::of(&client, &locks).await?;
+                    let acl = acl::of(&client, &queue_path).await?;
                     let acls = Acls::new(&acl);
                     client
                         .mkdir(&parent, &CreateMode::Persistent.with_acls(acls))
@@ -98,8 +98,8 @@ impl ZooKeeper {
     /// The name of the scheduler that holds the lock, if that is another process.
     pub(crate) fn active_scheduler(&self) -> Result<Option<String>, StoreError> {
         let client = self.client();
-        let locks = format!("{}/lock", self.place.path);
-        let first = self.ask(async move { lock_holder_name(&client, &locks).await });
+        let queue_path = format!("{}/lock", self.place.path);
+        let first = self.ask(async move { lock_holder_name(&client, &queue_path).await });
         match first {
             Ok(name) => Ok((name != holder()).then_some(name)),
             Err(Error::NoNode) => Ok(None),
@@ -109,10 +109,10 @@ impl ZooKeeper {
 }
 
 /// Keeps the list of standbys current while the store is open.
-pub(super) async fn watch(place: ZooKeeperPlace, lock: Arc<Lock>) {
+pub(super) async fn watch(location: ZooKeeperPlace, lock: Arc<Lock>) {
     loop {
         let client = lock.client();
-        if let Ok(standbys) = within(list(&client, &place.path)).await {
+        if let Ok(standbys) = within(list(&client, &location.path)).await {
             lock.0.lock().standbys = Some(standbys);
         }
         tokio::time::sleep(POLL_INTERVAL).await;

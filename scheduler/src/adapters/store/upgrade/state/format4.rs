@@ -38,6 +38,7 @@ pub(super) struct OldState {
 
 #[derive(Deserialize)]
 pub(super) enum Cluster {
+    /// No cluster has been bootstrapped, or the previous one has been stopped for a restore.
     Unborn,
     Forming(Incarnation),
     Abandoning {
@@ -76,8 +77,10 @@ pub(super) struct Restore {
     pub(super) refused: Option<String>,
     pub(super) since: u64,
     pub(super) stage: RestoreStage,
+    /// The members whose data a rollback can start from.
     #[serde(default)]
     pub(super) before: Vec<RestoreSource>,
+    /// The earlier restore that this one has overtaken.
     pub(super) otherwise: Option<Box<Restore>>,
     pub(super) unchecked: Option<String>,
     pub(super) saved_newer_data_at: Option<u64>,
@@ -107,8 +110,10 @@ pub(super) enum RestoreSource {
 
 #[derive(Deserialize)]
 pub(super) struct OldSlot {
+    /// The state of the member's replacement.
     #[serde(default)]
     pub(super) duty: OldReplacement,
+    /// The member's launch configuration.
     pub(super) recipe: Option<Fields>,
     pub(super) restart_asked: bool,
     #[serde(default)]
@@ -117,6 +122,7 @@ pub(super) struct OldSlot {
     #[serde(default)]
     pub(super) deployed: bool,
     pub(super) updating: Option<Updating>,
+    /// The update that has failed on this member.
     pub(super) kept_back: Option<OldUpdateFailure>,
     pub(super) placement: Option<Fields>,
     pub(super) membership: Membership,
@@ -150,10 +156,12 @@ pub(super) struct OldSlot {
 pub(super) enum OldReplacement {
     #[default]
     Serve,
+    /// A replacement was given up for this reason.
     ServeOn(String),
     Replace(Fields),
     Leave(String, Option<Fields>),
     HandOver(Fields, u64),
+    /// The replacement is being cancelled.
     Stay(Fields),
 }
 
@@ -181,6 +189,7 @@ pub(super) const NO_AGENT: &str = "no agent can hold the new member";
 #[derive(Deserialize)]
 pub(super) enum Membership {
     Absent,
+    /// An initial member of the cluster.
     Founder(Enrolled),
     Adding {
         peer_url: String,
@@ -194,6 +203,7 @@ pub(super) enum Membership {
     },
 }
 
+/// A member that is in the cluster's member list.
 #[derive(Deserialize, Serialize)]
 pub(super) struct Enrolled {
     pub(super) member_id: MemberId,
@@ -202,6 +212,7 @@ pub(super) struct Enrolled {
     pub(super) started: bool,
 }
 
+/// The Raft log position that a voter is known to have reached.
 #[derive(Deserialize, Serialize)]
 pub(super) struct Reached {
     pub(super) member_id: MemberId,
@@ -215,11 +226,13 @@ pub(super) struct Paused {
     pub(super) since: u64,
 }
 
+/// A reservation that its pod has left.
 #[derive(Deserialize)]
 pub(super) struct Abandoned {
     pub(super) placement: Fields,
     #[serde(default)]
     pub(super) awaits_approval: bool,
+    /// Whether the volume is no longer needed, and is due for release.
     #[serde(default)]
     pub(super) can_be_missed: bool,
     pub(super) pod: u16,
@@ -231,6 +244,7 @@ pub(super) struct Abandoned {
     pub(super) absent_since: Option<u64>,
 }
 
+/// A cluster that a restore has replaced.
 #[derive(Deserialize)]
 pub(super) struct Replaced {
     pub(super) cluster_id: ClusterId,
@@ -265,6 +279,7 @@ pub(super) struct ReplacedCopy {
 
 #[derive(Deserialize)]
 pub(super) struct Staging {
+    /// The initial members of the restored cluster.
     pub(super) founders: Value,
     #[serde(flatten)]
     pub(super) unchanged: Fields,

@@ -97,8 +97,8 @@ fn membership(membership: Membership) -> Value {
     }
 }
 
-fn replacement(duty: OldReplacement) -> Value {
-    match duty {
+fn replacement(old: OldReplacement) -> Value {
+    match old {
         OldReplacement::Serve => json!("Idle"),
         OldReplacement::ServeOn(why) => json!({"GivenUp": why}),
         OldReplacement::Replace(request) => json!({"Requested": request}),
