@@ -301,13 +301,13 @@ pub(crate) async fn validate(
     let (platform, largest_database) =
         (state.started.platform(), largest_database(published));
     Box::pin(run_validation(move || {
-        let facts = Facts {
+        let context = Facts {
             platform,
             state: &persisted,
             largest_database,
             findings: &findings,
         };
-        options_gate::validate(Some(&current), &proposal, &facts)
+        options_gate::validate(Some(&current), &proposal, &context)
     }))
     .await
 }

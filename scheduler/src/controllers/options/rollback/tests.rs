@@ -78,13 +78,13 @@ fn rollback_outcome(
         options_of(previous).map(|(options, _)| options),
     )
     .unwrap();
-    let facts = Facts {
+    let context = Facts {
         platform: started.platform(),
         state: &state,
         largest_database: 0,
         findings: &Binaries::from(current.programs.clone()).into(),
     };
-    let permit = options_gate::validate(Some(&current), &proposal, &facts).unwrap();
+    let permit = options_gate::validate(Some(&current), &proposal, &context).unwrap();
     let mut names: Vec<&str> = permit
         .changes()
         .iter()

@@ -237,13 +237,13 @@ impl Case {
             access,
         ))
         .await;
-        let facts = Facts {
+        let context = Facts {
             platform: start.platform(),
             state: &state,
             largest_database: 64 << 20,
             findings: &findings,
         };
-        let decision = options_gate::validate(Some(&current), &proposal, &facts);
+        let decision = options_gate::validate(Some(&current), &proposal, &context);
         decision
             .err()
             .map(|refusals| refusals.to_string())
