@@ -154,6 +154,7 @@ impl Flag {
         SAFEGUARDS.contains(&self.name.trim_start_matches("experimental-"))
     }
 
+    /// Returns why this flag is unsafe, as a phrase that follows the flag in a warning.
     fn hazard(&self) -> Option<&'static str> {
         match self.name.trim_start_matches("experimental-") {
             "memory-mlock"
@@ -182,6 +183,7 @@ impl Flag {
         }
     }
 
+    /// Whether `item` is the next part of this flag's comma-separated value, and not a new flag.
     fn continues_with(&self, item: &str) -> bool {
         if !LIST_VALUED_FLAGS.contains(&self.name.as_str())
             || item.starts_with('-')
@@ -227,9 +229,7 @@ impl Flag {
             ));
         }
         match advice_for_refused_flag(name, &self.value) {
-            Some(instead) => {
-                Err(format!("--{} cannot be passed on: {instead}", self.name))
-            }
+            Some(advice) => Err(format!("--{} cannot be passed on: {advice}", self.name)),
             None => Ok(()),
         }
     }
@@ -306,14 +306,18 @@ mod tests {
     #[test]
     fn only_the_new_use_of_an_unsafe_flag_is_refused() {
         use crate::{Asked, Options, judge_change};
-        let with = |list: &str| {
+        let options_with_flags = |list: &str| {
             let mut options = Options::default();
             options.etcd.extra_flags = items(list);
             options
         };
         let is_refused = |old: &str, new: &str| {
-            let refusals =
-                judge_change(&with(old), &with(new), Asked::WhileRunning).err();
+            let refusals = judge_change(
+                &options_with_flags(old),
+                &options_with_flags(new),
+                Asked::WhileRunning,
+            )
+            .err();
             refusals
                 .iter()
                 .flatten()
@@ -391,9 +395,9 @@ mod tests {
         assert_eq!(new.etcd.extra_flags, flags);
         let refusals =
             crate::judge_change(&old, &new, crate::Asked::AtStart).unwrap_err();
-        let of_flags = refusals
+        let flag_refusals = refusals
             .iter()
-            .filter(|one| one.option == "etcd.extra_flags");
-        assert_eq!(of_flags.count(), 2, "{refusals:?}");
+            .filter(|refusal| refusal.option == "etcd.extra_flags");
+        assert_eq!(flag_refusals.count(), 2, "{refusals:?}");
     }
 }

@@ -67,8 +67,9 @@ pub fn for_package(file: &serde_json::Value) -> serde_json::Value {
     let mut file = file.clone();
     for (section, options) in file.as_object_mut().into_iter().flatten() {
         for (key, value) in options.as_object_mut().into_iter().flatten() {
-            let alone = json!({section: {key: value}}).to_string();
-            let Ok(given) = GivenOptions::parse(alone.as_bytes(), &Origin::Request)
+            let single_option = json!({section: {key: value}}).to_string();
+            let Ok(given) =
+                GivenOptions::parse(single_option.as_bytes(), &Origin::Request)
             else {
                 continue;
             };

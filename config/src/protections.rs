@@ -46,7 +46,7 @@ mod validation {
                     continue;
                 }
                 let to = value_of(option, new);
-                let off = match to {
+                let disabling_value = match to {
                     Value::Unset => "an empty string",
                     _ => "false",
                 };
@@ -56,7 +56,7 @@ mod validation {
                     to,
                     reason: format!(
                         "it is missing from the options, and a protection is only switched off by name. \
-                         Give the complete options again, or set it to {off}"
+                         Give the complete options again, or set it to {disabling_value}"
                     ),
                 });
             }

@@ -86,7 +86,7 @@ impl fmt::Display for KeepCounts {
         let periods = periods.into_iter().filter(|(count, _)| *count > 0);
         // The newest backup also counts for the current hour, day, week and month.
         let last = self.last.max(1);
-        let most = last + periods.clone().map(|(count, _)| count - 1).sum::<u64>();
+        let max_backups = last + periods.clone().map(|(count, _)| count - 1).sum::<u64>();
         let periods: Vec<String> = periods
             .map(|(count, name)| format!("{count} {name}"))
             .collect();
@@ -95,7 +95,7 @@ impl fmt::Display for KeepCounts {
             (_, "") => write!(f, "the newest {last}"),
             (_, periods) => write!(
                 f,
-                "up to {most} backups: the newest {last}, and one for each of the last {periods}"
+                "up to {max_backups} backups: the newest {last}, and one for each of the last {periods}"
             ),
         }
     }

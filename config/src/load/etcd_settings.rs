@@ -219,18 +219,19 @@ pub(super) fn suggest_replacement(name: &str, value: &Json) -> Option<String> {
     let key = name.rsplit_once('.').map_or(name, |(_, key)| key);
     let flag = key.to_ascii_lowercase().replace('_', "-");
     let find = |flag: &str| {
-        let matches_flag = |known: &&str| {
-            known
+        let matches_flag = |pattern: &&str| {
+            pattern
                 .strip_suffix('*')
-                .map_or(*known == flag, |start| flag.starts_with(start))
+                .map_or(*pattern == flag, |start| flag.starts_with(start))
         };
         ETCD_FLAG_ADVICE
             .iter()
             .find(|setting| setting.flags.iter().any(matches_flag))
     };
-    let found = find(flag.trim_start_matches("experimental-")).or_else(|| find(&flag))?;
+    let flag_advice =
+        find(flag.trim_start_matches("experimental-")).or_else(|| find(&flag))?;
     let text = text_of(value).unwrap_or_default();
-    let converted = match flag.as_str() {
+    let converted_advice = match flag.as_str() {
         QUOTA_FLAG => text.parse().ok().map(|bytes: u64| {
             let megabytes = bytes >> 20;
             format!("set etcd.quota = {megabytes}, in MB")
@@ -250,7 +251,7 @@ pub(super) fn suggest_replacement(name: &str, value: &Json) -> Option<String> {
         }
         _ => None,
     };
-    Some(converted.unwrap_or_else(|| found.advice.to_owned()))
+    Some(converted_advice.unwrap_or_else(|| flag_advice.advice.to_owned()))
 }
 
 /// Returns what to do instead of a flag that is not allowed in `etcd.extra_flags`, or `None` if the
@@ -264,6 +265,8 @@ pub(crate) fn advice_for_refused_flag(flag: &str, value: &str) -> Option<String>
     Some(advice)
 }
 
+/// Returns which option to set instead of the etcd setting `name`, or other advice if no option has
+/// that name.
 fn advice_for_setting(name: &str, value: &str) -> Option<String> {
     let option = format!("etcd.{name}");
     match find_option(&option) {
@@ -276,8 +279,8 @@ fn advice_for_setting(name: &str, value: &str) -> Option<String> {
 /// itself reads, and `None` for any other variable.
 pub(super) fn ignored_variable_message(variable: &str, value: &str) -> Option<String> {
     let name = variable.strip_prefix(VARIABLE_PREFIX)?.to_ascii_lowercase();
-    let instead = advice_for_setting(&name, value)?;
-    Some(format!("{variable} has no effect here: {instead}"))
+    let advice = advice_for_setting(&name, value)?;
+    Some(format!("{variable} has no effect here: {advice}"))
 }
 
 #[cfg(test)]
@@ -333,10 +336,10 @@ mod tests {
                 .split([' ', ',', '.'])
                 .filter(|it| it.contains('_'))
             {
-                let is_one = ["etcd", "node"]
+                let is_option = ["etcd", "node"]
                     .iter()
                     .any(|section| find_option(&format!("{section}.{word}")).is_some());
-                assert!(is_one, "{word}");
+                assert!(is_option, "{word}");
             }
         }
     }

@@ -61,10 +61,13 @@ pub fn string_fields<const COUNT: usize>(
     let Some(missing) = missing else {
         return Ok(found);
     };
-    let mut given = json.as_object().into_iter().flat_map(|it| it.keys());
-    let wrong = given.find(|it| *it != missing && nearest_word(it, &[missing]).is_some());
-    Err(match wrong {
-        Some(wrong) => format!("the name {wrong} is unknown. Did you mean {missing}?"),
+    let mut given_names = json.as_object().into_iter().flat_map(|it| it.keys());
+    let misspelled =
+        given_names.find(|it| *it != missing && nearest_word(it, &[missing]).is_some());
+    Err(match misspelled {
+        Some(misspelled) => {
+            format!("the name {misspelled} is unknown. Did you mean {missing}?")
+        }
         None => format!("{missing} is missing"),
     })
 }

@@ -55,6 +55,7 @@ pub fn validate_limits(request: &[u8], current: &Options) -> Result<(), LoadErro
     }
 }
 
+/// Returns why `value` is too large for the option in `row`, or `None` if it is within the limits.
 fn exceeded_limit(row: &OptionRow, value: &Json, current: &Options) -> Option<String> {
     if row.name.ends_with(".placement_constraint") {
         let text = value

@@ -42,13 +42,15 @@ pub(super) fn diagnose_url(option: &str, value: &Json) -> Option<&'static str> {
     }
 }
 
+/// Returns the text of a ZooKeeper option, which may be a string or a list of one string. Returns
+/// `None` for other options.
 fn url_of<'a>(option: &str, value: &'a Json) -> Option<&'a str> {
     if !URL_OPTIONS.contains(&option) {
         return None;
     }
-    let only = match value.as_array().map(Vec::as_slice) {
-        Some([only]) => only,
+    let single_value = match value.as_array().map(Vec::as_slice) {
+        Some([single_value]) => single_value,
         _ => value,
     };
-    only.as_str().map(str::trim)
+    single_value.as_str().map(str::trim)
 }

@@ -55,16 +55,16 @@ fn suggest_correction(text: &str) -> Option<PlacementConstraints> {
         return None;
     }
     let mut text = text.to_owned();
-    let mut found = parse_fixing_typos(&text);
-    for (mistake, right) in CORRECTIONS {
-        if found.is_some() {
+    let mut parsed = parse_fixing_typos(&text);
+    for (mistake, replacement) in CORRECTIONS {
+        if parsed.is_some() {
             break;
         }
         let mistake = Regex::new(mistake).ok()?;
-        text = mistake.replace_all(&text, right).into_owned();
-        found = parse_fixing_typos(&text);
+        text = mistake.replace_all(&text, replacement).into_owned();
+        parsed = parse_fixing_typos(&text);
     }
-    found.filter(|it| !it.constraints().is_empty())
+    parsed.filter(|it| !it.constraints().is_empty())
 }
 
 /// Parses constraints, and corrects misspelled field names and operators on the way. Returns `None`

@@ -24,21 +24,28 @@ pub(crate) fn exceeded(text: &str, current: &PlacementConstraints) -> Option<Str
     }
     let mut patterns: Vec<&str> = rows.iter().filter_map(pattern_of).collect();
     for constraint in &current.0 {
-        if let Rule::Like(known) | Rule::Unlike(known) = &constraint.rule {
-            let known = known.to_string();
-            if let Some(index) = patterns.iter().position(|pattern| *pattern == known) {
+        if let Rule::Like(current_pattern) | Rule::Unlike(current_pattern) =
+            &constraint.rule
+        {
+            let current_pattern = current_pattern.to_string();
+            if let Some(index) = patterns
+                .iter()
+                .position(|pattern| *pattern == current_pattern)
+            {
                 patterns.swap_remove(index);
             }
         }
     }
-    let share = MAX_COMPILED_BYTES.checked_div(patterns.len())?;
+    let bytes_per_pattern = MAX_COMPILED_BYTES.checked_div(patterns.len())?;
     for pattern in patterns {
-        let compiled = RegexBuilder::new(pattern).size_limit(share).build();
+        let compiled = RegexBuilder::new(pattern)
+            .size_limit(bytes_per_pattern)
+            .build();
         // regex-lite has no error kinds, so the message has to be matched.
         if compiled.is_err_and(|error| error.to_string().contains("size limit")) {
             return Some(format!(
                 "each of its patterns may compile to at most {} kB. Use fewer patterns or smaller repetition counts",
-                share >> 10
+                bytes_per_pattern >> 10
             ));
         }
     }
