@@ -71,7 +71,7 @@ impl PartialRestore {
                 "1 key written".to_owned()
             }
             (PartialState::Complete, _) | (_, None) => format!("{written} keys written"),
-            (_, Some(all)) => format!("{written} of {all} keys written"),
+            (_, Some(total)) => format!("{written} of {total} keys written"),
         };
         match &self.why {
             Some(why) => format!("{count}; {why}"),

@@ -37,11 +37,13 @@ impl ServiceStatus {
 #[must_use]
 pub fn most_urgent(conditions: &[Condition]) -> Option<&Condition> {
     let faults = || conditions.iter().filter(|condition| condition.is_fault());
-    let worst = faults().map(|fault| fault.impact).max();
+    let worst_impact = faults().map(|fault| fault.impact).max();
     let is_decisive = |condition: &Condition| {
-        let mut deciding = faults().filter(|fault| Some(fault.impact) == worst);
+        let mut deciding_faults =
+            faults().filter(|fault| Some(fault.impact) == worst_impact);
         condition.pod().is_none_or(|pod| {
-            deciding.any(|fault| fault.pod().is_none_or(|own| own == pod))
+            deciding_faults
+                .any(|fault| fault.pod().is_none_or(|faulty_pod| faulty_pod == pod))
         })
     };
     let candidates = conditions

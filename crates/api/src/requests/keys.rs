@@ -124,14 +124,17 @@ impl ApiRequest for GetUsage {
 
 const KEYS: &[Response] = &[KEY_LINES, NO_BACKUP, NO_STORE];
 
+/// The default for what a diff compares a backup with: the live cluster.
 fn now() -> String {
     NOW.to_owned()
 }
 
+/// The default number of changes that the history of a key shows.
 fn history_limit() -> u64 {
     100
 }
 
+/// The default number of key parts by which the usage report groups keys.
 fn usage_depth() -> u64 {
     2
 }

@@ -201,16 +201,16 @@ impl Parameter {
 impl Kind {
     fn of(field: &Value) -> Self {
         // The schema of an `Option` has a list as its type, such as `["boolean", "null"]`.
-        let is = |name: &str| field["type"] == name || field["type"][0] == name;
-        if is("boolean") && field["lenient"] == true {
+        let has_type = |name: &str| field["type"] == name || field["type"][0] == name;
+        if has_type("boolean") && field["lenient"] == true {
             Kind::LenientBoolean
-        } else if is("boolean") {
+        } else if has_type("boolean") {
             Kind::Boolean
         } else if let (Some(min), Some(max)) =
             (field["minimum"].as_u64(), field["maximum"].as_u64())
         {
             Kind::Range(min, max)
-        } else if is("integer") {
+        } else if has_type("integer") {
             Kind::Integer
         } else if let Some(variants) = field["anyOf"][0]["oneOf"].as_array() {
             let words = variants

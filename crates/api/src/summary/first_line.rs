@@ -34,14 +34,14 @@ impl ServiceStatus {
         let Summary {
             health, activity, ..
         } = self.summary();
-        let replaced = self
+        let replaced_pod = self
             .slowest()
             .filter(|(pod, waiting)| self.is_being_replaced(pod, waiting));
-        let shows_plan = activity.is_some() && replaced.is_none();
+        let shows_plan = activity.is_some() && replaced_pod.is_none();
         let plan = if shows_plan { self.moving_plan() } else { None };
         // The summary describes a replacement with its causes. Those belong in the rows below the
         // first line, so only the step is shown here.
-        let activity = activity.map(|activity| match replaced {
+        let activity = activity.map(|activity| match replaced_pod {
             Some((pod, _)) => {
                 let name = pod.name.trim_end_matches(LEAVING);
                 let step = self.replacement_step(name);
@@ -60,7 +60,7 @@ impl ServiceStatus {
             line.text = health;
             return line;
         }
-        let word = match verdict {
+        let verdict_label = match verdict {
             Verdict::Healthy => {
                 line.text = self.headline();
                 return line;
@@ -75,10 +75,10 @@ impl ServiceStatus {
         let voters = self.voters();
         let is_down =
             verdict == Verdict::Down && self.cluster.state == ClusterState::Formed;
-        let stopped = self.pods.iter().find(|pod| !pod.healthy);
+        let unhealthy_pod = self.pods.iter().find(|pod| !pod.healthy);
         let reason = if let Some(condition) = &line.condition {
             condition.cause.clone()
-        } else if let Some(pod) = stopped
+        } else if let Some(pod) = unhealthy_pod
             && is_down
             && is_planned(conditions)
         {
@@ -101,8 +101,8 @@ impl ServiceStatus {
             health
         };
         line.text = match &line.activity {
-            Some(activity) => format!("{word}: {reason}. {activity}"),
-            None => format!("{word}: {reason}"),
+            Some(activity) => format!("{verdict_label}: {reason}. {activity}"),
+            None => format!("{verdict_label}: {reason}"),
         };
         line.reason = reason;
         line
@@ -114,6 +114,8 @@ pub(super) fn is_planned(conditions: &[Condition]) -> bool {
     !conditions.iter().any(Condition::is_fault)
 }
 
+/// Returns the fault that causes `verdict`. If the service needs attention without such a fault,
+/// returns the most urgent condition.
 fn condition_behind_verdict(
     conditions: &[Condition],
     verdict: Verdict,
