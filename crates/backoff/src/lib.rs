@@ -8,7 +8,9 @@ use std::time::Duration;
 /// The bounds of an exponential backoff.
 #[derive(Clone, Copy, Debug)]
 pub struct Backoff {
+    /// The delay after the first failure.
     first: Duration,
+    /// The delay at which the doubling stops.
     longest: Duration,
 }
 
