@@ -1,10 +1,11 @@
 //! The options gate: the one function that decides whether a service's options may change.
 //!
 //! New options reach a service through a scheduler start or an API request. The
-//! [kinds of proposal](Way) differ only in how they combine the options into a [`Proposal`].
-//! [`validate`] applies each rule to the proposal, and returns all refusals or a [`TargetPermit`]. The
-//! state store accepts a target only with a permit, so no code path can bypass a rule. The gate does
-//! no I/O: files, binaries and stores are tested beforehand, and the results are among its [`Facts`].
+//! [kinds of proposal](ProposalKind) differ only in how they combine the options into a
+//! [`Proposal`]. [`validate`] applies each rule to the proposal, and returns all refusals or a
+//! [`TargetPermit`]. The state store accepts a target only with a permit, so no code path can
+//! bypass a rule. The gate does no I/O: files, binaries and stores are tested beforehand, and the
+//! results are among its [`Facts`].
 //!
 //! In the table, "yes" means that the rule refuses that kind of proposal, and an empty cell means
 //! that the rule is skipped.
@@ -160,9 +161,9 @@ impl Rule {
         }
     }
 
-    fn refuses(self, kind: ProposalKind, facts: &Facts<'_>) -> bool {
+    fn refuses(self, kind: ProposalKind, context: &Facts<'_>) -> bool {
         let is_lenient = self == Rule::Bypass
-            && (facts.platform == Platform::LocalDcos || !facts.state.has_begun());
+            && (context.platform == Platform::LocalDcos || !context.state.has_begun());
         self.enforcement(kind) == Enforcement::Refuse && !is_lenient
     }
 
@@ -174,16 +175,16 @@ impl Rule {
         self,
         current: Option<&Configuration>,
         proposal: &Proposal,
-        facts: &Facts<'_>,
+        context: &Facts<'_>,
     ) -> Vec<Refusal> {
-        let (wanted, findings) = (&proposal.requested, facts.findings);
+        let (proposed, findings) = (&proposal.requested, context.findings);
         match (self, current) {
             (Rule::Combination, _) => {
-                wanted.check().0.into_iter().map(Refusal::from).collect()
+                proposed.check().0.into_iter().map(Refusal::from).collect()
             }
-            (Rule::Etcd, _) => etcd::validate(current, proposal, facts),
-            (Rule::Hazard, _) => hazards::validate(current, wanted, facts),
-            (Rule::Bypass, _) => exposure::validate(current, wanted, facts),
+            (Rule::Etcd, _) => etcd::validate(current, proposal, context),
+            (Rule::Hazard, _) => hazards::validate(current, proposed, context),
+            (Rule::Bypass, _) => exposure::validate(current, proposed, context),
             (Rule::Certificates, _) => findings.unusable_certificates.clone(),
             (Rule::Secrets, _) => findings.unreadable_secrets.clone(),
             (Rule::BackupKey, _) => Vec::from_iter(findings.lost_backup_key.clone()),
@@ -195,18 +196,18 @@ impl Rule {
                 transitions::validate_protections(current, proposal)
             }
             (Rule::Transition, Some(current)) => {
-                transitions::validate(current, proposal, facts)
+                transitions::validate(current, proposal, context)
             }
             (Rule::Signer, Some(current)) => Vec::from_iter(
-                transitions::validate_signer(&current.options, wanted, facts.state),
+                transitions::validate_signer(&current.options, proposed, context.state),
             ),
             (Rule::Quota, Some(current)) => Vec::from_iter(transitions::validate_quota(
                 &current.options,
-                wanted,
-                facts.largest_database,
+                proposed,
+                context.largest_database,
             )),
             (Rule::StateLocation, Some(current)) => Vec::from_iter(
-                state_location::validate(&current.options, wanted, facts)
+                state_location::validate(&current.options, proposed, context)
                     .err()
                     .map(|refusal| *refusal),
             ),
@@ -239,9 +240,9 @@ pub(crate) struct Proposal {
 impl Proposal {
     /// Creates a proposal that validates and stores the same `options`, and in which every given
     /// option counts as set in this change.
-    pub(crate) fn new(way: ProposalKind, options: Options, given: GivenOptions) -> Self {
+    pub(crate) fn new(kind: ProposalKind, options: Options, given: GivenOptions) -> Self {
         Proposal {
-            kind: way,
+            kind,
             requested: options.clone(),
             options,
             named: given.clone(),
@@ -392,7 +393,7 @@ impl TargetPermit {
 pub(crate) fn validate(
     current: Option<&Configuration>,
     proposal: &Proposal,
-    facts: &Facts<'_>,
+    context: &Facts<'_>,
 ) -> Result<TargetPermit, OptionRefusals> {
     let mut refusals: Vec<(Rule, Refusal)> = Vec::new();
     let mut tolerated = Vec::new();
@@ -401,7 +402,7 @@ pub(crate) fn validate(
         if !rule.applies_to(kind) {
             continue;
         }
-        let mut violations = rule.violations(current, proposal, facts);
+        let mut violations = rule.violations(current, proposal, context);
         // Reports only the first rule that refuses an option, because later objections to that
         // option are mostly consequences of the first. A hazard is an independent reason, so it is
         // always reported.
@@ -413,7 +414,7 @@ pub(crate) fn validate(
             });
         }
         for violation in violations {
-            if rule.refuses(kind, facts) {
+            if rule.refuses(kind, context) {
                 refusals.push((rule, violation));
             } else {
                 tolerated.push(Warning {
@@ -427,37 +428,38 @@ pub(crate) fn validate(
         return Err(OptionRefusals(refusals));
     }
 
-    let binaries = facts.findings.binaries.clone();
+    let binaries = context.findings.binaries.clone();
     let configuration = Configuration {
         etcd_steps: binaries.etcd_steps,
         etcd_choice: Some(binaries.etcd_choice),
         ..Configuration::new(&proposal.options, &proposal.given, binaries.programs)
     };
     let target = Target {
-        missing_protections: exposure::missing_protections(proposal, facts),
+        missing_protections: exposure::missing_protections(proposal, context),
         ..configuration.target()
     };
     let mut changes = proposal.changes(current);
-    changes
-        .extend(current.and_then(|current| exposure::consent(current, proposal, facts)));
+    changes.extend(
+        current.and_then(|current| exposure::consent(current, proposal, context)),
+    );
     Ok(TargetPermit {
         configuration,
         target,
         changes,
         tolerated,
-        advice: advice(current, proposal, facts),
+        advice: advice(current, proposal, context),
     })
 }
 
 /// Returns the permit with which the scheduler runs when the options of its start were refused. It
 /// keeps the service's current options and binaries, and takes only the options of the scheduler
-/// process from `start`.
+/// process from `start_options`.
 pub(crate) fn keep_current(
     current: &Configuration,
     stored: &Target,
-    start: &Options,
+    start_options: &Options,
 ) -> TargetPermit {
-    let current = current.in_process_of(start);
+    let current = current.in_process_of(start_options);
     let configuration = Configuration {
         etcd_steps: current.etcd_steps,
         etcd_choice: current.etcd_choice,
@@ -479,10 +481,10 @@ pub(crate) fn keep_current(
 fn advice(
     current: Option<&Configuration>,
     proposal: &Proposal,
-    facts: &Facts<'_>,
+    context: &Facts<'_>,
 ) -> Vec<Warning> {
     let (_, mut warnings) = proposal.options.check();
-    if let EtcdChoice::IgnoredVersion(version) = &facts.findings.binaries.etcd_choice {
+    if let EtcdChoice::IgnoredVersion(version) = &context.findings.binaries.etcd_choice {
         warnings.push(Warning {
             option: "etcd.version",
             message: format!("{version} chooses nothing, since an earlier package has ignored it. Remove it, or set another value"),
@@ -492,7 +494,7 @@ fn advice(
         warnings.extend(describe_retention(current, proposal));
         if Rule::StateLocation.applies_to(proposal.kind)
             && let Ok(warning) =
-                state_location::validate(&current.options, &proposal.requested, facts)
+                state_location::validate(&current.options, &proposal.requested, context)
         {
             warnings.extend(warning);
         }
@@ -505,7 +507,7 @@ fn advice(
 /// number of backups.
 fn describe_retention(current: &Configuration, proposal: &Proposal) -> Option<Warning> {
     let (old, new) = (&current.options.backup, &proposal.options.backup);
-    let kept = new.keep_counts(|name| proposal.given.contains(name));
+    let keep_counts = new.keep_counts(|name| proposal.given.contains(name));
     let changes = proposal.changes(Some(current));
     let changed = changes
         .iter()
@@ -513,7 +515,7 @@ fn describe_retention(current: &Configuration, proposal: &Proposal) -> Option<Wa
     // In the default backup store, setting an option explicitly to its default value also changes
     // the retention.
     let has_other_effect = new.store == old.store
-        && kept != old.keep_counts(|name| current.given.contains(name));
+        && keep_counts != old.keep_counts(|name| current.given.contains(name));
     let option = match changed {
         Some(change) => change.option,
         None if has_other_effect => KEEP_OPTIONS[0],
@@ -521,6 +523,6 @@ fn describe_retention(current: &Configuration, proposal: &Proposal) -> Option<Wa
     };
     Some(Warning {
         option,
-        message: format!("the store keeps {kept}"),
+        message: format!("the store keeps {keep_counts}"),
     })
 }

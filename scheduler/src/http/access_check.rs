@@ -29,7 +29,7 @@ pub(crate) async fn check(
 ) -> Response {
     let route = request.extensions().get::<MatchedPath>();
     let route = route.map(MatchedPath::as_str);
-    let needed = needed_scope(request.method(), route);
+    let required_scope = needed_scope(request.method(), route);
     let is_web_ui = route.is_some_and(web_ui::owns_route);
     let is_change = !matches!(*request.method(), Method::GET | Method::HEAD);
     // The path and headers are cloned, because a `Request` is not `Sync` and so cannot be borrowed
@@ -46,25 +46,27 @@ pub(crate) async fn check(
     let uses_token_file = certified_client.is_none() && access.token_file().is_some();
     let revocable_token = if uses_token_file { token.clone() } else { None };
     let authorized = match certified_client {
-        _ if needed != Scope::Public && headers.contains_key(PROBE_HEADER) => {
+        _ if required_scope != Scope::Public && headers.contains_key(PROBE_HEADER) => {
             Err(Refusal::NoSuchPath(path.clone()))
         }
         // Rejects cross-site request forgery: Admin Router adds the logged-in user's token even to
         // requests that other sites trigger.
         _ if is_change && is_cross_origin(&headers) => Err(Refusal::OtherSite),
-        _ if !is_web_ui && is_browser_command(needed, &headers) => Err(Refusal::WebPage),
+        _ if !is_web_ui && is_browser_command(required_scope, &headers) => {
+            Err(Refusal::WebPage)
+        }
         Some(Shown(actor)) => {
             let scope = scope_of_certificate(&actor.to_string());
-            judge_scope(scope, needed).map(|()| (actor, scope))
+            judge_scope(scope, required_scope).map(|()| (actor, scope))
         }
-        None => access.judge(needed, &path, token.as_deref()).await,
+        None => access.judge(required_scope, &path, token.as_deref()).await,
     };
     let authorized = authorized.and_then(|(actor, mut scope)| {
         if is_web_ui && !is_authenticated {
             scope = scope.min(Scope::Read);
         }
         if is_web_ui {
-            authorize_web_ui(scope, needed, is_change, &headers)?;
+            authorize_web_ui(scope, required_scope, is_change, &headers)?;
         }
         Ok((actor, scope))
     });
@@ -75,7 +77,7 @@ pub(crate) async fn check(
             let response = next.run(request).await;
             match revocable_token {
                 Some(token) if is_event_stream(&response) => {
-                    end_with(response, wait_until_revoked(access, needed, token))
+                    end_with(response, wait_until_revoked(access, required_scope, token))
                 }
                 _ => response,
             }
@@ -102,9 +104,9 @@ fn end_with(
     response.map(|body| Body::from_stream(body.into_data_stream().take_until(end)))
 }
 
-async fn wait_until_revoked(access: Arc<Access>, needed: Scope, token: String) {
+async fn wait_until_revoked(access: Arc<Access>, required_scope: Scope, token: String) {
     let mut changes = credential_file::Changes::subscribe();
-    while access.judge(needed, "", Some(&token)).await.is_ok() {
+    while access.judge(required_scope, "", Some(&token)).await.is_ok() {
         changes.next_or_retry().await;
     }
 }
@@ -127,11 +129,11 @@ fn refuse(refusal: Refusal, path: &str) -> Response {
 /// only from its own pages, because otherwise a page of another site could send them.
 fn authorize_web_ui(
     scope: Scope,
-    needed: Scope,
+    required_scope: Scope,
     is_change: bool,
     headers: &HeaderMap,
 ) -> Result<(), Refusal> {
-    if needed > scope {
+    if required_scope > scope {
         return Err(Refusal::WebPage);
     }
     match is_change && !is_same_origin(headers) {
@@ -167,10 +169,10 @@ fn is_same_origin(headers: &HeaderMap) -> bool {
 /// Whether a web page in an operator's browser has sent a command without a token. The browser may
 /// add the operator's client certificate automatically, but never a token. Browsers send `Origin`
 /// with such requests, whereas the CLI and curl do not.
-fn is_browser_command(needed: Scope, headers: &HeaderMap) -> bool {
+fn is_browser_command(required_scope: Scope, headers: &HeaderMap) -> bool {
     headers.contains_key(header::ORIGIN)
         && !headers.contains_key(header::AUTHORIZATION)
-        && needed > Scope::Read
+        && required_scope > Scope::Read
 }
 
 /// Adds the `WWW-Authenticate` header to a refusal. RFC 9110 requires a 401 response to state which

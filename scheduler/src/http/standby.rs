@@ -23,7 +23,9 @@ use crate::telemetry::metrics::standby_page;
 /// What a standby knows about the ZooKeeper lock that the active scheduler holds.
 #[derive(Clone, Debug)]
 pub(crate) enum LockState {
+    /// The named scheduler holds the lock.
     HeldBy(String),
+    /// No active scheduler is known, and this one is waiting for the lock.
     Pending,
     /// ZooKeeper is reachable, but rejects the standby's credentials.
     Refused,
@@ -120,13 +122,19 @@ mod tests {
     async fn a_standby_is_alive_but_does_not_look_active() {
         let held = || LockState::HeldBy("host-b".to_owned());
         let unknown = || LockState::Unknown("timeout".to_owned());
-        let closed = || Access::Tokens(Vec::new());
+        let authenticated = || Access::Tokens(Vec::new());
         for (access, lock, path, status, text) in [
-            (closed(), held(), "/v1/livez", 503, "standing by"),
-            (closed(), held(), "/v1/livez?standby=true", 200, "ok"),
-            (closed(), held(), "/v1/dcos-status", 318, ""),
-            (closed(), held(), "/v1/metrics/prometheus", 401, "token"),
-            (closed(), held(), "/v1/status", 401, "token"),
+            (authenticated(), held(), "/v1/livez", 503, "standing by"),
+            (authenticated(), held(), "/v1/livez?standby=true", 200, "ok"),
+            (authenticated(), held(), "/v1/dcos-status", 318, ""),
+            (
+                authenticated(),
+                held(),
+                "/v1/metrics/prometheus",
+                401,
+                "token",
+            ),
+            (authenticated(), held(), "/v1/status", 401, "token"),
             (
                 Access::Open,
                 held(),

@@ -78,19 +78,20 @@ impl Configuration {
         target::target(&self.options, self.programs.clone()).through(&self.etcd_steps)
     }
 
-    /// Returns this configuration with the options of the scheduler process taken from `start`.
+    /// Returns this configuration with the options of the scheduler process taken from
+    /// `start_options`.
     ///
     /// The options that select the binaries and the certificate signer are kept, because the
     /// members depend on them. The service account is among the signer's options, but the login to
     /// Mesos does not read it from this configuration.
-    pub(crate) fn in_process_of(&self, start: &Options) -> Self {
-        let is_of_process = |row: &OptionRow| {
+    pub(crate) fn in_process_of(&self, start_options: &Options) -> Self {
+        let is_process_option = |row: &OptionRow| {
             row.change.only_at_start
                 && row.change.class == ChangeClass::Scheduler
                 && !SIGNER_OPTIONS.contains(&row.name)
         };
         Configuration {
-            options: self.options.with(start, is_of_process),
+            options: self.options.with(start_options, is_process_option),
             ..self.clone()
         }
     }

@@ -63,9 +63,9 @@ impl Binaries {
 pub(super) fn validate(
     current: Option<&Configuration>,
     proposal: &Proposal,
-    facts: &Facts<'_>,
+    context: &Facts<'_>,
 ) -> Vec<Refusal> {
-    let (binaries, options) = (&facts.findings.binaries, &proposal.requested);
+    let (binaries, options) = (&context.findings.binaries, &proposal.requested);
     if let Some(refusal) = proposal
         .ineffective_etcd_option
         .as_ref()
@@ -73,10 +73,11 @@ pub(super) fn validate(
     {
         return vec![refusal.clone()];
     }
-    let (wanted, stored) = (&binaries.programs, current.map(|current| &current.programs));
+    let (proposed, stored) =
+        (&binaries.programs, current.map(|current| &current.programs));
     let mut reasons = Vec::from_iter(binaries.version_mismatch.clone());
-    if stored.is_some_and(|stored| stored.executor != wanted.executor)
-        && is_restoring_with_executor(facts.state)
+    if stored.is_some_and(|stored| stored.executor != proposed.executor)
+        && is_restoring_with_executor(context.state)
     {
         reasons.push(
             "all members must restore their data with the same executor. Restart the scheduler after the restore".to_owned(),
@@ -84,7 +85,7 @@ pub(super) fn validate(
     }
     // Only a new etcd is checked. The etcd that the service already runs may keep running, even if
     // it is known to have a dangerous bug.
-    let has_other_etcd = stored.is_none_or(|stored| !wanted.has_same_etcd(stored));
+    let has_other_etcd = stored.is_none_or(|stored| !proposed.has_same_etcd(stored));
     if has_other_etcd {
         for programs in binaries.all() {
             reasons.extend(dangerous_bug(programs, options));
@@ -96,16 +97,16 @@ pub(super) fn validate(
     if current.is_some_and(|current| {
         has_other_etcd || current.etcd_steps.len() != binaries.etcd_steps.len()
     }) {
-        reasons.extend(validate_upgrade_path(options, facts).err());
+        reasons.extend(validate_upgrade_path(options, context).err());
     }
 
-    let refuse_version = |reason| version_refusal(stored, wanted, options, reason);
+    let refuse_version = |reason| version_refusal(stored, proposed, options, reason);
     let mut refusals: Vec<Refusal> = reasons.into_iter().map(refuse_version).collect();
-    refusals.extend(validate_v2_api(wanted, options));
+    refusals.extend(validate_v2_api(proposed, options));
     // Checked only when the continuous backup is switched on. Releases before 1.4.0 accepted it
     // with any etcd, and their services must still be able to upgrade.
     if current.is_none_or(|current| !current.options.backup.continuous) {
-        refusals.extend(validate_continuous_backup(wanted, options));
+        refusals.extend(validate_continuous_backup(proposed, options));
     }
     refusals
 }
@@ -121,15 +122,15 @@ fn is_restoring_with_executor(state: &PersistedState) -> bool {
     state.is_forming_from_restored_index() && members.any(|member| member.started)
 }
 
-fn validate_upgrade_path(options: &Options, facts: &Facts<'_>) -> Result<(), String> {
-    let configs = facts.state.launch_configs_in_use();
+fn validate_upgrade_path(options: &Options, context: &Facts<'_>) -> Result<(), String> {
+    let configs = context.state.launch_configs_in_use();
     let mut running: Vec<EtcdVersion> = configs
         .filter_map(|config| config.program.version)
         .collect();
-    let is_default_of_package = facts.platform != Platform::Mesos
+    let is_package_default = context.platform != Platform::Mesos
         && options.etcd.uri.is_none()
         && options.etcd.version.is_none();
-    for programs in facts.findings.binaries.all() {
+    for programs in context.findings.binaries.all() {
         let Some(version) = programs.version else {
             return Err("the version of this etcd is unknown, because the scheduler cannot run it. Set etcd.version".to_owned());
         };
@@ -138,7 +139,7 @@ fn validate_upgrade_path(options: &Options, facts: &Facts<'_>) -> Result<(), Str
             Err(
                 refusal @ (VersionRefusal::SkipsMinor { from, .. }
                 | VersionRefusal::PatchFirst { from, .. }),
-            ) if is_default_of_package => {
+            ) if is_package_default => {
                 let minor = from.minor_version();
                 return Err(format!(
                     "{refusal}. Set etcd.version to {minor} to stay there. A later update to a newer etcd.version takes all steps"
@@ -206,7 +207,7 @@ fn dangerous_bug(programs: &Programs, options: &Options) -> Option<String> {
 
 fn version_refusal(
     stored: Option<&Programs>,
-    wanted: &Programs,
+    proposed: &Programs,
     options: &Options,
     reason: String,
 ) -> Refusal {
@@ -225,7 +226,7 @@ fn version_refusal(
     Refusal {
         option: "etcd.version",
         from: stored.map(version),
-        to: version(wanted),
+        to: version(proposed),
         reason,
     }
 }
@@ -267,7 +268,7 @@ mod tests {
         options: &Options,
     ) -> Vec<Refusal> {
         let empty = PersistedState::new(TargetId(String::new()));
-        let facts = Facts {
+        let context = Facts {
             platform: Platform::Mesos,
             state: current.as_ref().map_or(&empty, |(_, state)| state),
             largest_database: 0,
@@ -280,7 +281,7 @@ mod tests {
         validate(
             current.as_ref(),
             &Proposal::new(ProposalKind::Start, options.clone(), given),
-            &facts,
+            &context,
         )
     }
 
@@ -352,18 +353,26 @@ mod tests {
     #[test]
     fn what_members_may_be_brought_to() {
         #[track_caller]
-        fn check(running: &[&str], present: &str, wanted: Option<&str>, expected: &str) {
+        fn check(
+            running: &[&str],
+            current: &str,
+            proposed: Option<&str>,
+            expected: &str,
+        ) {
             let mut state = samples::formed_state();
             for (pod, version) in state.edit_slots().values_mut().zip(running) {
                 pod.edit_launch_config().as_mut().unwrap().program =
                     programs(Some(version));
             }
-            let present = programs(Some(present));
+            let current = programs(Some(current));
             let options = samples::options();
             let refusals =
-                validate_start(&served(wanted), Some((present, &state)), &options);
+                validate_start(&served(proposed), Some((current, &state)), &options);
             let found = refusal_text(&refusals);
-            assert!(found.contains(expected), "{running:?} {wanted:?}: {found}");
+            assert!(
+                found.contains(expected),
+                "{running:?} {proposed:?}: {found}"
+            );
         }
         let old = ["3.4.23"; 3];
         check(&old, "3.4.23", Some("3.4.23"), "taken");
@@ -386,10 +395,10 @@ mod tests {
         let new = ["3.5.30"; 3];
         check(&new, "3.5.30", Some("3.5.16"), "taken");
         check(&new, "3.5.30", Some("3.4.23"), "cannot downgrade to 3.4");
-        let half = ["3.5.30", "3.4.23", "3.4.23"];
-        check(&half, "3.5.30", Some("3.4.23"), "taken");
+        let half_upgraded = ["3.5.30", "3.4.23", "3.4.23"];
+        check(&half_upgraded, "3.5.30", Some("3.4.23"), "taken");
         check(
-            &half,
+            &half_upgraded,
             "3.5.30",
             Some("3.6.14"),
             "one minor version at a time",

@@ -11,28 +11,28 @@ use etcd_planner::model::target::MissingProtection;
 
 use super::{Configuration, Facts, Platform, Proposal};
 
-/// Returns a refusal for each bypass of client certificates that the `wanted` options introduce on
-/// DC/OS.
+/// Returns a refusal for each bypass of client certificates that the `proposed` options introduce
+/// on DC/OS.
 pub(super) fn validate(
     current: Option<&Configuration>,
-    wanted: &Options,
-    facts: &Facts<'_>,
+    proposed: &Options,
+    context: &Facts<'_>,
 ) -> Vec<Refusal> {
-    if facts.platform == Platform::Mesos {
+    if context.platform == Platform::Mesos {
         return Vec::new();
     }
-    let mut open = bypasses(wanted, facts.findings.lacks_backup_key);
+    let mut new_bypasses = bypasses(proposed, context.findings.lacks_backup_key);
     let mut option = "etcd.client_cert_auth";
     if let Some(Configuration {
         options: current, ..
     }) = current
         && current.etcd.client_cert_auth
     {
-        if wanted.etcd.auth_enabled && !current.etcd.auth_enabled {
+        if proposed.etcd.auth_enabled && !current.etcd.auth_enabled {
             option = "etcd.auth_enabled";
         } else {
-            let known = bypasses(current, facts.findings.lacked_backup_key);
-            open.retain(|bypass| !known.contains(bypass));
+            let existing_bypasses = bypasses(current, context.findings.lacked_backup_key);
+            new_bypasses.retain(|bypass| !existing_bypasses.contains(bypass));
         }
     }
     let refuse = |bypass| {
@@ -50,7 +50,7 @@ pub(super) fn validate(
             reason: reason.to_owned(),
         }
     };
-    open.into_iter().map(refuse).collect()
+    new_bypasses.into_iter().map(refuse).collect()
 }
 
 /// Returns the missing protections through which client certificates could be bypassed on DC/OS
@@ -77,17 +77,17 @@ fn bypasses(options: &Options, lacks_backup_key: bool) -> Vec<MissingProtection>
 /// cluster while any protection is missing.
 pub(super) fn missing_protections(
     proposal: &Proposal,
-    facts: &Facts<'_>,
+    context: &Facts<'_>,
 ) -> Vec<MissingProtection> {
     let options = &proposal.requested;
-    match facts.platform {
+    match context.platform {
         Platform::Mesos => Vec::from_iter(omitted_protection(options, |option| {
             proposal.given.contains(option)
         })),
         // A rebuild from `backup.restore_from` is exempt, because it brings back a service that has
         // already run with these options.
         Platform::Dcos if options.backup.restore_from.is_none() => {
-            bypasses(options, facts.findings.lacks_backup_key)
+            bypasses(options, context.findings.lacks_backup_key)
         }
         Platform::Dcos | Platform::LocalDcos => Vec::new(),
     }
@@ -116,9 +116,9 @@ fn omitted_protection(
 pub(super) fn consent(
     current: &Configuration,
     proposal: &Proposal,
-    facts: &Facts<'_>,
+    context: &Facts<'_>,
 ) -> Option<Change> {
-    if facts.platform != Platform::Mesos || facts.state.has_begun() {
+    if context.platform != Platform::Mesos || context.state.has_begun() {
         return None;
     }
     let option = match omitted_protection(&current.options, |option| {

@@ -10,32 +10,32 @@ use etcd_planner::model::programs::{EtcdVersion, Programs};
 
 use super::{Configuration, Facts};
 
-/// Refuses the hazards that the `wanted` options introduce.
+/// Refuses the hazards that the `proposed` options introduce.
 pub(super) fn validate(
     current: Option<&Configuration>,
-    wanted: &Options,
-    facts: &Facts<'_>,
+    proposed: &Options,
+    context: &Facts<'_>,
 ) -> Vec<Refusal> {
-    let wanted_setup = Setup::new(wanted, &facts.findings.binaries.programs);
+    let proposed_setup = Setup::new(proposed, &context.findings.binaries.programs);
     if let Some(current) = current {
         let setups =
-            Setup::new(&current.options, &current.programs).with_members(facts.state);
-        let mut refusals = introduced(&setups, wanted_setup);
-        for step in &facts.findings.binaries.etcd_steps {
-            let mut of_step = introduced(&setups, Setup::new(wanted, step));
-            of_step.retain(|refusal| !refusals.contains(refusal));
-            refusals.extend(of_step);
+            Setup::new(&current.options, &current.programs).with_members(context.state);
+        let mut refusals = introduced(&setups, proposed_setup);
+        for step in &context.findings.binaries.etcd_steps {
+            let mut step_refusals = introduced(&setups, Setup::new(proposed, step));
+            step_refusals.retain(|refusal| !refusals.contains(refusal));
+            refusals.extend(step_refusals);
         }
         return refusals;
     }
     // Harmful flags are checked here only at the first start. For a running service, the
     // `Transition` rule refuses such a flag when it is added.
-    let harmful_flags = extra_flags::hazards(&wanted.etcd.extra_flags, &[]);
-    let mut refusals = introduced(&[], wanted_setup);
+    let harmful_flags = extra_flags::hazards(&proposed.etcd.extra_flags, &[]);
+    let mut refusals = introduced(&[], proposed_setup);
     refusals.extend(
         harmful_flags
             .into_iter()
-            .map(|reason| refuse_flags(wanted, reason)),
+            .map(|reason| refuse_flags(proposed, reason)),
     );
     refusals
 }
@@ -60,18 +60,18 @@ impl<'a> Setup<'a> {
     /// Returns this setup together with the setups that the members are launched with, which may be
     /// older. A failed update must be able to roll back to those.
     fn with_members(self, state: &'a PersistedState) -> Vec<Self> {
-        let of_members = state.launch_configs_in_use().map(|launch_config| Setup {
+        let launched_setups = state.launch_configs_in_use().map(|launch_config| Setup {
             flags: &launch_config.tuning.extra_flags,
             version: launch_config.program.version,
             ..self
         });
-        of_members.chain([self]).collect()
+        launched_setups.chain([self]).collect()
     }
 }
 
-/// Refuses each hazard that `wanted` has and that none of the `current` setups has. `current` is
+/// Refuses each hazard that `proposed` has and that none of the `current` setups has. `current` is
 /// empty for a new installation.
-fn introduced(current: &[Setup<'_>], wanted: Setup<'_>) -> Vec<Refusal> {
+fn introduced(current: &[Setup<'_>], proposed: Setup<'_>) -> Vec<Refusal> {
     let mut refusals = Vec::new();
     for check in [
         conflicting_flag,
@@ -80,7 +80,7 @@ fn introduced(current: &[Setup<'_>], wanted: Setup<'_>) -> Vec<Refusal> {
         unsafe_authentication,
     ] {
         if current.iter().all(|setup| check(*setup).is_none()) {
-            refusals.extend(check(wanted));
+            refusals.extend(check(proposed));
         }
     }
     refusals
@@ -171,7 +171,7 @@ mod tests {
         let (mut options, mut programs) = (samples::options(), samples::target().program);
         options.etcd.tls_enabled = true;
         let aes_256 = "--cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384";
-        for (more, minor, patch, is_refused) in [
+        for (extra_suite, minor, patch, is_refused) in [
             ("", 7, 4, true),
             ("", 5, 5, true),
             ("", 5, 4, false),
@@ -179,16 +179,16 @@ mod tests {
             (",TLS_RSA_WITH_AES_128_GCM_SHA256", 7, 4, true),
             (",TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", 7, 4, false),
         ] {
-            options.etcd.extra_flags = vec![format!("{aes_256}{more}")];
+            options.etcd.extra_flags = vec![format!("{aes_256}{extra_suite}")];
             programs.version = Some(EtcdVersion::new(3, minor, patch));
-            let wanted = Setup::new(&options, &programs);
-            let refusals = introduced(&[], wanted);
+            let proposed = Setup::new(&options, &programs);
+            let refusals = introduced(&[], proposed);
             assert_eq!(
                 refusals.len(),
                 usize::from(is_refused),
-                "{more} 3.{minor}.{patch}"
+                "{extra_suite} 3.{minor}.{patch}"
             );
-            assert_eq!(introduced(&[wanted], wanted), []);
+            assert_eq!(introduced(&[proposed], proposed), []);
         }
     }
 
@@ -202,16 +202,16 @@ mod tests {
         options.etcd.auth_enabled = true;
         let mut old = target.launch_config(TlsStage::Off);
         old.program.version = Some(EtcdVersion::new(3, 4, 7));
-        let (current, wanted) = (
+        let (current, proposed) = (
             Setup::new(&options, &target.program),
             Setup::new(&options, &old.program),
         );
-        assert_eq!(introduced(&current.with_members(&state), wanted).len(), 1);
+        assert_eq!(introduced(&current.with_members(&state), proposed).len(), 1);
         *state
             .edit_slots()
             .get_mut(SlotName::of(1))
             .unwrap()
             .edit_launch_config() = Some(old);
-        assert_eq!(introduced(&current.with_members(&state), wanted), []);
+        assert_eq!(introduced(&current.with_members(&state), proposed), []);
     }
 }

@@ -15,10 +15,10 @@ const CREDENTIALS: &str = "scheduler.zookeeper_credentials";
 /// a warning if it might not.
 pub(super) fn validate(
     current: &Options,
-    wanted: &Options,
-    facts: &Facts<'_>,
+    proposed: &Options,
+    context: &Facts<'_>,
 ) -> Result<Option<Warning>, Box<Refusal>> {
-    let changes = changes(current, wanted);
+    let changes = changes(current, proposed);
     let warn = |message: &str| {
         Ok(Some(Warning {
             option: OPTION,
@@ -27,11 +27,11 @@ pub(super) fn validate(
     };
     // A scheduler without state may change the location: while it waits for an adoption, reverting
     // a wrongly changed path is the fix.
-    if facts.platform == Platform::Mesos || !facts.state.has_begun() {
+    if context.platform == Platform::Mesos || !context.state.has_begun() {
         return Ok(None);
     }
     let Some(url) = &current.scheduler.zookeeper else {
-        if facts.platform == Platform::LocalDcos {
+        if context.platform == Platform::LocalDcos {
             return Ok(None);
         }
         return warn(
@@ -56,8 +56,11 @@ pub(super) fn validate(
     };
     let service = current.service.name.as_str();
     let (servers, path) = split_zookeeper_url(url, service);
-    let wanted = change.to.to_json();
-    match wanted.as_str().map(|url| split_zookeeper_url(url, service)) {
+    let proposed = change.to.to_json();
+    match proposed
+        .as_str()
+        .map(|url| split_zookeeper_url(url, service))
+    {
         Some((new_servers, new_path)) if new_path == path && new_servers == servers => {
             Ok(None)
         }
@@ -87,25 +90,25 @@ mod tests {
     fn validate_on(
         platform: Platform,
         has_service: bool,
-        [current, wanted]: [&Options; 2],
+        [current, proposed]: [&Options; 2],
     ) -> Result<Option<Warning>, Box<Refusal>> {
         let state = if has_service {
             samples::formed_state()
         } else {
             PersistedState::new(TargetId(String::new()))
         };
-        let facts = Facts {
+        let context = Facts {
             platform,
             state: &state,
             largest_database: 0,
             findings: &Binaries::from(samples::target().program).into(),
         };
-        validate(current, wanted, &facts)
+        validate(current, proposed, &context)
     }
 
     #[test]
     fn a_change_never_abandons_the_state_silently() {
-        let with = |url: &str| {
+        let with_url = |url: &str| {
             let mut options = Options::default();
             options.scheduler.zookeeper = (!url.is_empty()).then(|| url.to_owned());
             options
@@ -133,25 +136,30 @@ mod tests {
             } else {
                 Platform::LocalDcos
             };
-            let result =
-                match validate_on(platform, has_service, [&with(from), &with(to)]) {
-                    Ok(None) => "accepted",
-                    Ok(Some(_)) => "warned",
-                    Err(_) => "refused",
-                };
+            let result = match validate_on(
+                platform,
+                has_service,
+                [&with_url(from), &with_url(to)],
+            ) {
+                Ok(None) => "accepted",
+                Ok(Some(_)) => "warned",
+                Err(_) => "refused",
+            };
             assert_eq!(result, expected, "{from} => {to}");
         }
     }
 
     #[test]
     fn the_credentials_of_the_state_cannot_be_dropped() {
-        let mut open = Options::default();
-        open.scheduler.zookeeper = Some("zk://a:1".to_owned());
-        let mut closed = open.clone();
-        closed.scheduler.zookeeper_credentials = Some("secret:etcd/zookeeper".to_owned());
-        for (options, next, is_accepted) in
-            [(&open, &closed, true), (&closed, &open, false)]
-        {
+        let mut without_credentials = Options::default();
+        without_credentials.scheduler.zookeeper = Some("zk://a:1".to_owned());
+        let mut with_credentials = without_credentials.clone();
+        with_credentials.scheduler.zookeeper_credentials =
+            Some("secret:etcd/zookeeper".to_owned());
+        for (options, next, is_accepted) in [
+            (&without_credentials, &with_credentials, true),
+            (&with_credentials, &without_credentials, false),
+        ] {
             let result = validate_on(Platform::Dcos, true, [options, next]);
             assert_eq!(result.is_ok(), is_accepted);
         }

@@ -58,23 +58,23 @@ fn command_to_switch_off(refusal: &Refusal) -> String {
 pub(super) fn validate(
     current: &Configuration,
     proposal: &Proposal,
-    facts: &Facts<'_>,
+    context: &Facts<'_>,
 ) -> Vec<Refusal> {
     // On DC/OS, every change counts as made at a start, because DC/OS restarts the scheduler for
     // every update.
-    let asked =
-        if proposal.kind == ProposalKind::Start || facts.platform != Platform::Mesos {
+    let timing =
+        if proposal.kind == ProposalKind::Start || context.platform != Platform::Mesos {
             Asked::AtStart
         } else {
             Asked::WhileRunning
         };
-    let mut wanted = proposal.requested.clone();
+    let mut proposed = proposal.requested.clone();
     // `service.allow_scale_in` protects voters and their data. A scale-out that has not added a
     // voter yet can be reverted without it.
-    if removes_no_voter(facts.state, wanted.node.count.get()) {
-        wanted.service.allow_scale_in = true;
+    if removes_no_voter(context.state, proposed.node.count.get()) {
+        proposed.service.allow_scale_in = true;
     }
-    let mut refusals = judge_change(&current.options, &wanted, asked)
+    let mut refusals = judge_change(&current.options, &proposed, timing)
         .err()
         .unwrap_or_default();
     // A refusal without a previous value is about the combination of options, which the
@@ -100,16 +100,16 @@ pub(crate) fn removes_no_voter(state: &PersistedState, count: u64) -> bool {
 /// not trust certificates from another CA.
 pub(super) fn validate_signer(
     current: &Options,
-    wanted: &Options,
+    proposed: &Options,
     state: &PersistedState,
 ) -> Option<Refusal> {
     let have_certificates = state
         .launch_configs()
         .any(|config| config.tls.has_certificates());
-    if !have_certificates || current.signer() == wanted.signer() {
+    if !have_certificates || current.signer() == proposed.signer() {
         return None;
     }
-    let change = changes(current, wanted)
+    let change = changes(current, proposed)
         .into_iter()
         .find(|change| SIGNER_OPTIONS.contains(&change.option))?;
     Some(Refusal {
@@ -122,15 +122,15 @@ pub(super) fn validate_signer(
     })
 }
 
-/// Refuses a new quota that is not larger than `largest_database`, which is in bytes. The member
+/// Refuses a new quota that is not larger than `largest_database_bytes`. The member
 /// with that database would reject writes after its restart.
 pub(super) fn validate_quota(
     current: &Options,
-    wanted: &Options,
-    largest_database: u64,
+    proposed: &Options,
+    largest_database_bytes: u64,
 ) -> Option<Refusal> {
-    let (old, new) = (current.etcd.quota, wanted.etcd.quota);
-    if old == new || largest_database < new.bytes() {
+    let (old, new) = (current.etcd.quota, proposed.etcd.quota);
+    if old == new || largest_database_bytes < new.bytes() {
         return None;
     }
     Some(Refusal {
@@ -139,7 +139,7 @@ pub(super) fn validate_quota(
         to: Value::Whole(new.0),
         reason: format!(
             "a database has {} MB, and the quota must be larger. Shrink the database first with `defragment`",
-            megabytes(largest_database)
+            megabytes(largest_database_bytes)
         ),
     })
 }

@@ -76,11 +76,11 @@ async fn the_archives_have_the_keys_the_lease_and_the_user() {
         (BACKUP_OF_VOLUME, &all[..2]),
     ] {
         let stream = store.read(&manifest(id).await, 0).await.unwrap();
-        let pieces: Vec<bytes::Bytes> = stream.try_collect().await.unwrap();
-        let archive = pieces.concat();
+        let chunks: Vec<bytes::Bytes> = stream.try_collect().await.unwrap();
+        let archive = chunks.concat();
         let mut snapshot = Unpacked::new(&archive[..]);
-        let wanted = ReadFilter::of("", None, true);
-        let database = Database::read(&mut snapshot, &wanted, &scratch).unwrap();
+        let filter = ReadFilter::of("", None, true);
+        let database = Database::read(&mut snapshot, &filter, &scratch).unwrap();
 
         let mut keys = Vec::new();
         let mut collect = |name: &[u8], key: etcd_keys::Key| {
@@ -114,11 +114,11 @@ async fn the_segment_continues_the_backup() {
     assert!(segment.is_encrypted && !segment.is_damaged);
 
     let batch = Batch::read(&content.unwrap(), segment.first, segment.last).unwrap();
-    let wanted = ReadFilter::of("", None, true);
+    let filter = ReadFilter::of("", None, true);
     let mut changes = Vec::new();
     for change in &batch.changes {
         assert!((segment.from_ms..=segment.until_ms).contains(&change.seen_ms));
-        for key in change.of_keys(&wanted) {
+        for key in change.of_keys(&filter) {
             let value = key.value.as_deref().unwrap_or("deleted");
             changes.push(format!("{} {} {value}", key.revision, key.key));
         }
@@ -146,16 +146,16 @@ async fn the_note_leads_to_the_next_store() {
 #[tokio::test]
 async fn the_cache_has_the_manifests_of_the_store() {
     let cached = release::read("state/backup-manifests.json");
-    let known = Arc::new(ManifestCache::read(&cached));
+    let manifest_cache = Arc::new(ManifestCache::read(&cached));
     // The cache returns its content only after a change. Listing the sample store causes a change,
     // because its URL is not the cached one.
     release::backup_store()
-        .knowing(&known)
+        .knowing(&manifest_cache)
         .list()
         .await
         .unwrap();
     let cache: Value =
-        serde_json::from_slice(&known.to_json_if_changed().unwrap()).unwrap();
+        serde_json::from_slice(&manifest_cache.to_json_if_changed().unwrap()).unwrap();
     let file = format!("etcd/{FIRST_CLUSTER}/{BACKUP}/manifest.json");
     let cached: Manifest =
         serde_json::from_value(cache[FIRST_STORE][file]["manifest"].clone()).unwrap();

@@ -25,12 +25,12 @@ const USERS_SAVED_AT_MS: u64 = 1_799_520_681_817;
 
 #[test]
 fn the_state_and_its_targets_open_whole() {
-    for moment in STATE_FILE_NAMES {
-        let directory = release::state_directory(moment);
+    for sample_name in STATE_FILE_NAMES {
+        let directory = release::state_directory(sample_name);
         let store = Store::open(directory.path()).unwrap();
         assert!(store.needs_upgrade().unwrap());
         store.upgrade().unwrap();
-        let mut records = release::entries(moment, "records");
+        let mut records = release::entries(sample_name, "records");
         records.get_mut("current").unwrap()["record"]["format"] = STATE_FORMAT.into();
         let operations = &mut records.get_mut("current").unwrap()["record"]["operations"];
         for operation in operations.as_array_mut().unwrap() {
@@ -42,15 +42,15 @@ fn the_state_and_its_targets_open_whole() {
             }
         }
         let state = store.load().unwrap().unwrap().state;
-        assert_no_value_lost(&records["current"]["record"], &state, moment);
+        assert_no_value_lost(&records["current"]["record"], &state, sample_name);
         assert_no_value_lost(
             &records["start-options"],
             &store.start_options().unwrap(),
-            moment,
+            sample_name,
         );
-        assert_eq!(state.is_restoring(), moment == "restoring");
+        assert_eq!(state.is_restoring(), sample_name == "restoring");
 
-        let targets = release::entries(moment, "targets");
+        let targets = release::entries(sample_name, "targets");
         assert!(targets.contains_key(&state.target().0));
         for (id, mut entry) in targets {
             let target = store.target(&TargetId(id.clone())).unwrap().unwrap();
@@ -107,11 +107,11 @@ async fn the_cas_the_prefix_restore_and_the_events_open() {
 #[tokio::test]
 async fn every_file_of_the_backup_store_is_listed_and_read() {
     let cached = release::read("state/backup-manifests.json");
-    let known = Arc::new(ManifestCache::read(&cached));
-    let store = release::backup_store().knowing(&known);
+    let manifest_cache = Arc::new(ManifestCache::read(&cached));
+    let store = release::backup_store().knowing(&manifest_cache);
     let listed = store.list_with_problems().await.unwrap();
     let cache: Value =
-        serde_json::from_slice(&known.to_json_if_changed().unwrap()).unwrap();
+        serde_json::from_slice(&manifest_cache.to_json_if_changed().unwrap()).unwrap();
     assert_eq!(listed.manifests.len(), 6);
     for manifest in &listed.manifests {
         let file = format!("etcd/{}/{}/manifest.json", manifest.cluster_id, manifest.id);

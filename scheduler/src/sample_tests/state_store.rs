@@ -244,17 +244,17 @@ fn a_last_change_that_is_outdated_or_damaged_is_dropped() {
 fn the_rollback_point_holds_for_the_current_target() {
     let state = State::with("entries/rollback-point.json");
     let store = state.open();
-    let point = || {
+    let rollback_point = || {
         let state = store.load().unwrap().unwrap().state;
         state.previous_targets().rollback_point.clone()
     };
     let [.., previous, _] = targets();
-    assert_eq!(point(), Some(previous));
+    assert_eq!(rollback_point(), Some(previous));
 
     let of_another_target = r#"{"format":1,"value":{"target":"a","valid_for":"b"}}"#;
     for entry in [of_another_target, r#"{"format":2}"#, "[]"] {
         store.put_sample("rollback-point", entry);
-        assert_eq!(point(), None, "{entry}");
+        assert_eq!(rollback_point(), None, "{entry}");
     }
 }
 

@@ -25,25 +25,25 @@ pub(super) enum Reason {
 
 impl Reason {
     /// Returns why only the app may be removed, or `None` if the service can be uninstalled.
-    /// `refused_identity` lists the invalid options among those that identify the service.
+    /// `invalid_identity_options` lists the invalid options among those that identify the service.
     pub(super) fn find(
         options: &Options,
         marathon: &Marathon,
-        refused_identity: &[&str],
+        invalid_identity_options: &[&str],
     ) -> Option<Self> {
         if let Some(error) = super::other_app(options, marathon) {
             return Some(Reason::OtherApp {
                 message: error.to_string(),
             });
         }
-        if refused_identity.is_empty() {
+        if invalid_identity_options.is_empty() {
             return None;
         }
         let message = format!(
             "The uninstall destroys nothing, because it cannot identify the service without {}. If the service \
              has ever run, its members, volumes and state remain: install it again with its earlier \
              options, and uninstall that",
-            refused_identity.join(", ")
+            invalid_identity_options.join(", ")
         );
         Some(Reason::RefusedIdentity { message })
     }
@@ -57,12 +57,15 @@ impl Reason {
 
 /// Answers Marathon and Cosmos until the scheduler is stopped.
 pub(super) async fn serve(
-    started: &StartOptions,
+    start_options: &StartOptions,
     reason: Reason,
     shutdown: watch::Receiver<bool>,
 ) -> Result<(), StartError> {
     tracing::warn!("{}", reason.message());
-    let prefix = started.marathon.unstripped_prefix().unwrap_or_default();
+    let prefix = start_options
+        .marathon
+        .unstripped_prefix()
+        .unwrap_or_default();
     let router = Router::new().fallback(async move |uri: Uri| {
         let path = uri.path();
         respond(
@@ -72,9 +75,9 @@ pub(super) async fn serve(
                 .unwrap_or(path),
         )
     });
-    let doors = Listeners::open(&started.options, None).await?;
+    let listeners = Listeners::open(&start_options.options, None).await?;
     tokio::select! {
-        () = doors.serve_router(router) => {}
+        () = listeners.serve_router(router) => {}
         () = stopped(shutdown) => {}
     }
     Ok(())
@@ -112,7 +115,11 @@ fn respond(reason: &Reason, path: &str) -> Response {
 mod tests {
     use super::*;
 
-    fn reason(app: &str, name: &str, refused_identity: &[&str]) -> Option<Reason> {
+    fn reason(
+        app: &str,
+        name: &str,
+        invalid_identity_options: &[&str],
+    ) -> Option<Reason> {
         let marathon = Marathon::new(|variable| match variable {
             "MARATHON_APP_ID" => Some(app.to_owned()),
             "ETCDFW_SERVICE__NAME" => Some(name.to_owned()),
@@ -120,7 +127,7 @@ mod tests {
         });
         let mut options = Options::default();
         options.service.name = name.parse().unwrap_or(options.service.name);
-        Reason::find(&options, &marathon, refused_identity)
+        Reason::find(&options, &marathon, invalid_identity_options)
     }
 
     #[test]

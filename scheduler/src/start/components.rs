@@ -66,7 +66,7 @@ pub(super) struct LoopChannels {
 }
 
 pub(super) async fn build(
-    started: StartOptions,
+    start_options: StartOptions,
     credentials: &Credentials,
     store: Arc<Store>,
     crashed_tasks: watch::Receiver<CrashedTasks>,
@@ -74,10 +74,10 @@ pub(super) async fn build(
     let (commands, command_receiver) = mpsc::channel(QUEUE_LENGTH);
     let (facts, fact_receiver) = facts::channel();
 
-    let marathon = &started.marathon;
-    let past = PersistedHistory::read(&store);
-    let effective = started.effective(&store)?.options;
-    let (artifacts, served) = binaries::open(
+    let marathon = &start_options.marathon;
+    let persisted_history = PersistedHistory::read(&store);
+    let effective = start_options.effective(&store)?.options;
+    let (artifacts, served_binaries) = binaries::open(
         &effective,
         &marathon.package_etcds,
         &EtcdHistory::read(&store)?,
@@ -86,25 +86,37 @@ pub(super) async fn build(
     let artifacts = Arc::new(artifacts);
     let target_before = store.load()?.map(|it| it.state.target().clone());
     let secrets = SecretReader::new(
-        service_account(&started.options, marathon)?,
+        service_account(&start_options.options, marathon)?,
         credentials.revoked.clone(),
     );
-    let mut beginning =
-        build_initial_state(&started, &store, &artifacts, &secrets, served).await?;
-    let options = &beginning.options;
-    let certificates =
-        certificates(&store, options, marathon, &secrets, &mut beginning.model)?;
+    let mut initial_state = build_initial_state(
+        &start_options,
+        &store,
+        &artifacts,
+        &secrets,
+        served_binaries,
+    )
+    .await?;
+    let options = &initial_state.options;
+    let certificates = certificates(
+        &store,
+        options,
+        marathon,
+        &secrets,
+        &mut initial_state.model,
+    )?;
     let now = clock::now();
-    let first = Published::of(&beginning.model, Default::default(), clock::monotonic())
-        .assessed_at(clock::monotonic_time());
-    let (publisher, published) = watch::channel(Arc::new(first));
-    let past = past.await.unwrap_or_default();
+    let first_published =
+        Published::of(&initial_state.model, Default::default(), clock::monotonic())
+            .assessed_at(clock::monotonic_time());
+    let (publisher, published) = watch::channel(Arc::new(first_published));
+    let persisted_history = persisted_history.await.unwrap_or_default();
     let (events, history) =
-        past.into_event_log_and_history(env!("CARGO_PKG_VERSION"), now);
-    events.note_new_defaults(&beginning.new_defaults, now);
+        persisted_history.into_event_log_and_history(env!("CARGO_PKG_VERSION"), now);
+    events.note_new_defaults(&initial_state.new_defaults, now);
     if let Some(before) = target_before {
         events.note_options(
-            &store.changes(&before, &beginning.model.target_id)?,
+            &store.changes(&before, &initial_state.model.target_id)?,
             None,
             now,
         );
@@ -119,14 +131,14 @@ pub(super) async fn build(
     )?;
     let members = Client::new(published.clone(), facts.clone(), store.fence(), breaker)
         .with_tls(tls);
-    report_snapshot_target(&store, &beginning.model, &members).await?;
+    report_snapshot_target(&store, &initial_state.model, &members).await?;
     // Report both lists as pending. The planner waits for the list of backups and the list of tasks
     // only if it knows that they will be fetched.
-    for unlisted in [
+    for pending_list in [
         Observation::Backups(StoredBackups::Pending),
         Observation::Tasks(TaskList::Pending),
     ] {
-        members.report(clock::monotonic_time(), unlisted).await;
+        members.report(clock::monotonic_time(), pending_list).await;
     }
     let readers = Readers::default();
     let master = Arc::default();
@@ -150,7 +162,7 @@ pub(super) async fn build(
     };
     let settings = host::settings(options, marathon);
 
-    let target = store.target(&beginning.model.target_id)?;
+    let target = store.target(&initial_state.model.target_id)?;
     let given = target
         .map(|target| target.given_options())
         .unwrap_or_default();
@@ -193,15 +205,15 @@ pub(super) async fn build(
         compute_status: etcd_planner::status::status,
         certificates,
         tls: credentials.tls.clone(),
-        started: Arc::new(started),
+        started: Arc::new(start_options),
     };
-    let model = &beginning.model;
+    let model = &initial_state.model;
     api.set_rollback(&rollback::advice(&api.store, &api.started, &model.state));
     Ok(Components {
         owners: state_owners(&api)?,
         history_writer: history_writer(&api),
         api,
-        initial_state: beginning,
+        initial_state,
         channels: LoopChannels {
             commands: command_receiver,
             facts: fact_receiver,
@@ -220,7 +232,7 @@ fn state_owners(api: &ApiState) -> Result<StateControllers, StartError> {
         &api.store,
         &api.options,
     )?;
-    let wiring = state_copies::StateCopyDependencies {
+    let dependencies = state_copies::StateCopyDependencies {
         backups: Arc::clone(&api.backups),
         certificates: Arc::clone(&api.certificates),
         store: Arc::clone(&api.store),
@@ -228,7 +240,7 @@ fn state_owners(api: &ApiState) -> Result<StateControllers, StartError> {
         facts: api.facts.clone(),
         findings: api.findings.clone(),
     };
-    let copies = StateCopies::open(wiring, &api.options)?;
+    let copies = StateCopies::open(dependencies, &api.options)?;
     Ok(StateControllers {
         secrets: Arc::new(secrets),
         copies: Arc::new(copies),
@@ -247,20 +259,26 @@ fn history_writer(api: &ApiState) -> HistoryWriter {
 /// Builds the event loop's initial state from the options, the etcd and executor binaries, and the
 /// persisted state.
 async fn build_initial_state(
-    started: &StartOptions,
+    start_options: &StartOptions,
     store: &Store,
     artifacts: &Artifacts,
     secrets: &SecretReader,
-    served: Binaries,
+    served_binaries: Binaries,
 ) -> Result<InitialState, StartError> {
-    let findings = Box::pin(startup::inspect(store, started, served, secrets)).await?;
-    let mut beginning = startup::begin(store, started, &findings)?;
-    record_missing_binaries(artifacts, &mut beginning.model);
-    teardown::replace_framework(store, &mut beginning)?;
-    if started.marathon.removes_service {
-        remove_service(&mut beginning.model);
+    let findings = Box::pin(startup::inspect(
+        store,
+        start_options,
+        served_binaries,
+        secrets,
+    ))
+    .await?;
+    let mut initial_state = startup::begin(store, start_options, &findings)?;
+    record_missing_binaries(artifacts, &mut initial_state.model);
+    teardown::replace_framework(store, &mut initial_state)?;
+    if start_options.marathon.removes_service {
+        remove_service(&mut initial_state.model);
     }
-    Ok(beginning)
+    Ok(initial_state)
 }
 
 /// Reports to the planner which etcd version the update was heading for when the pre-update
@@ -311,11 +329,11 @@ fn certificates(
 /// Applies the uninstall command, which DC/OS requests by restarting the scheduler in uninstall
 /// mode. If no framework was ever registered, the framework counts as removed at once.
 fn remove_service(model: &mut Model) {
-    let asked = Command::Uninstall {
+    let command = Command::Uninstall {
         service: model.target.service.clone(),
         skip_lost_agents: false,
     };
-    model.apply(asked.by("DC/OS"), clock::monotonic());
+    model.apply(command.by("DC/OS"), clock::monotonic());
     if model.state.framework_id().is_none() {
         model.apply(Event::FrameworkRemoved, clock::monotonic());
     }

@@ -32,16 +32,16 @@ pub(super) struct Credentials {
 impl Credentials {
     /// Opens the credential files, and spawns the tasks that reload them.
     pub(super) fn open(
-        started: &StartOptions,
+        start_options: &StartOptions,
         supervisor: &Supervisor,
     ) -> Result<Self, StartError> {
         reload_on_hangup(supervisor);
-        let options = &started.options;
+        let options = &start_options.options;
         let open = |file| MesosCredentialFile::open(file, options.service.principal());
         let revoked = RevokedSecrets::default();
         masters::set_client_certificate(&mesos_v1::TlsSettings::default(), options)?;
         let credentials = Credentials {
-            access: Arc::new(access(options, &started.marathon, &revoked)?),
+            access: Arc::new(access(options, &start_options.marathon, &revoked)?),
             tls: listeners::tls(options)?.map(Arc::new),
             mesos: options
                 .scheduler
@@ -109,8 +109,8 @@ pub(super) fn service_account(
     let Some(secret) = &marathon.service_account else {
         return Ok(None);
     };
-    let authorities = masters::authorities(options)?;
-    match ServiceAccount::new(secret, authorities.as_deref()) {
+    let cas = masters::authorities(options)?;
+    match ServiceAccount::new(secret, cas.as_deref()) {
         // A service that never started for lack of its secret must still be removable.
         Err(error) if marathon.removes_service => {
             tracing::warn!(%error, "uninstalling without the service account");
@@ -133,11 +133,11 @@ fn access(
         return Ok(Access::from_file(path, revoked.clone())?);
     }
     if let (Some(url), false) = (&scheduler.dcos_url, scheduler.insecure_api) {
-        let authorities = masters::authorities(options)?;
-        let (service, removes) =
+        let cas = masters::authorities(options)?;
+        let (service, is_uninstalling) =
             (options.service.name.as_str(), marathon.removes_service);
         let admin_router =
-            AdminRouter::new(url, service, authorities.as_deref(), removes);
+            AdminRouter::new(url, service, cas.as_deref(), is_uninstalling);
         return Ok(Access::Dcos(
             admin_router.map_err(ServiceAccountError::Certificates)?,
         ));

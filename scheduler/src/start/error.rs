@@ -132,8 +132,9 @@ impl StartError {
             }
             StartError::Artifacts(ArtifactError::NotKept { .. }) => true,
             StartError::Tokens(TokenFileError::Unreadable { path, why }) => {
-                let is_wrong = [NotFound, PermissionDenied, IsADirectory, InvalidData];
-                !is_wrong.contains(&why.kind()) || awaits_a_mount(path)
+                let permanent_errors =
+                    [NotFound, PermissionDenied, IsADirectory, InvalidData];
+                !permanent_errors.contains(&why.kind()) || awaits_a_mount(path)
             }
             StartError::Unusable(it) => awaits_a_mount(Path::new(&it.place)),
             _ => false,
@@ -171,7 +172,7 @@ mod tests {
         std::fs::create_dir(root.path().join("disk")).unwrap();
         let codes = |name: &str| {
             let path = root.path().join(name);
-            let program = ArtifactError::Unreadable {
+            let binary = ArtifactError::Unreadable {
                 what: String::new(),
                 path: path.clone(),
                 source: NotFound.into(),
@@ -181,7 +182,7 @@ mod tests {
             let why = NotFound.into();
             let tokens = TokenFileError::Unreadable { path, why };
             let errors: [StartError; 3] =
-                [program.into(), certificate.into(), tokens.into()];
+                [binary.into(), certificate.into(), tokens.into()];
             errors.map(|error| error.exit_code())
         };
         assert_eq!(codes("disk/etcd/file"), [EXIT_SYSTEM; 3]);

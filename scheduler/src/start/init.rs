@@ -91,17 +91,19 @@ impl Init {
         // installed.
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let file = options_file.unwrap_or(Path::new(DEFAULT_OPTIONS_FILE));
-        let failed = |source| InitError::File {
+        let file_error = |source| InitError::File {
             path: file.to_owned(),
             source,
         };
-        let result = std::path::absolute(file).map_err(failed).and_then(|file| {
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()
-                .map_err(failed)?;
-            runtime.block_on(Box::pin(self.initialize(&file)))
-        });
+        let result = std::path::absolute(file)
+            .map_err(file_error)
+            .and_then(|file| {
+                let runtime = tokio::runtime::Builder::new_current_thread()
+                    .enable_all()
+                    .build()
+                    .map_err(file_error)?;
+                runtime.block_on(Box::pin(self.initialize(&file)))
+            });
         let Err(error) = result else {
             return ExitCode::SUCCESS;
         };
@@ -120,8 +122,8 @@ impl Init {
         let (options, text) = options::resolve(self, file)?;
         options::validate_paths(&options)?;
         let mut files = Files::generate(self, &options, directory).await?;
-        let checked = checks::run(&options, &files).await?;
-        if !checked.have_passed && !self.ignore_checks {
+        let check_results = checks::run(&options, &files).await?;
+        if !check_results.have_passed && !self.ignore_checks {
             return Err(InitError::Checks);
         }
         files.replace(directory.join("env"), self.environment(&options, &files));
@@ -130,7 +132,7 @@ impl Init {
         files.write(&options.scheduler.state_dir)?;
         print_line(&format!(
             "\n{}",
-            self.next_steps(&options, &files, file, checked.installation)
+            self.next_steps(&options, &files, file, check_results.installation)
         ));
         Ok(())
     }
@@ -197,26 +199,26 @@ impl Init {
                  dcos-etcd plan watch deploy\n  dcos-etcd backup create --verify\n  dcos-etcd doctor"
             ));
         }
-        let own = options.scheduler.listen.ip();
-        let others: Vec<String> = self
+        let own_ip = options.scheduler.listen.ip();
+        let other_ips: Vec<String> = self
             .schedulers
             .iter()
-            .filter(|ip| **ip != own)
+            .filter(|ip| **ip != own_ip)
             .map(IpAddr::to_string)
             .collect();
-        if !others.is_empty() && files.has_new_secrets() {
-            let all: Vec<String> =
+        if !other_ips.is_empty() && files.has_new_secrets() {
+            let all_ips: Vec<String> =
                 self.schedulers.iter().map(IpAddr::to_string).collect();
-            let host = if own.is_ipv6() {
-                format!("[{own}]")
+            let host = if own_ip.is_ipv6() {
+                format!("[{own_ip}]")
             } else {
-                own.to_string()
+                own_ip.to_string()
             };
             steps.push(format!(
                 "For a standby, install the packages and etcd on {}, and run there:\n  scp -p '{host}:{directory}/*' {directory}/\n  \
                  etcd-scheduler init --schedulers {}\n  systemctl enable --now etcd-mesos",
-                others.join(" and "),
-                all.join(",")
+                other_ips.join(" and "),
+                all_ips.join(",")
             ));
         }
         steps.join("\n\n")

@@ -46,9 +46,9 @@ impl Listeners {
         let configured = scheduler.programs_listen.as_ref();
         let configured = configured.and_then(|address| address.parse().ok());
         let any_port = SocketAddr::new(address.ip(), 0);
-        let (binaries_listener, for_agents) =
+        let (binaries_listener, binaries_address) =
             listen(configured.unwrap_or(any_port)).await?;
-        let base_url = scheduler.advertised_url(for_agents);
+        let base_url = scheduler.advertised_url(binaries_address);
         Ok(Listeners {
             api,
             tls: Some(tls),
@@ -75,11 +75,11 @@ impl Listeners {
     pub(super) async fn serve(
         self,
         api: ApiState,
-        owners: StateControllers,
+        state_controllers: StateControllers,
         shutdown: watch::Receiver<bool>,
     ) -> Result<(), StartError> {
         let address = api.options.scheduler.listen;
-        let router = http::router(api.clone()).layer(axum::Extension(owners));
+        let router = http::router(api.clone()).layer(axum::Extension(state_controllers));
         let server = http::serve_api(
             self.api,
             Arc::clone(&api.access),
@@ -119,9 +119,9 @@ fn https_url(url: &str, port: u16) -> String {
 }
 
 async fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), StartError> {
-    let failed = |source| StartError::Listen { address, source };
-    let listener = TcpListener::bind(address).await.map_err(failed)?;
-    let bound = listener.local_addr().map_err(failed)?;
+    let listen_error = |source| StartError::Listen { address, source };
+    let listener = TcpListener::bind(address).await.map_err(listen_error)?;
+    let bound = listener.local_addr().map_err(listen_error)?;
     Ok((listener, bound))
 }
 
@@ -133,17 +133,25 @@ mod tests {
     #[tokio::test]
     async fn the_page_has_tls_if_the_api_has() {
         let directory = tempfile::tempdir().unwrap();
-        let own = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+        let self_signed =
+            rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         let mut options = Options::default();
         let scheduler = &mut options.scheduler;
         scheduler.listen = "127.0.0.1:0".parse().unwrap();
-        let doors = Listeners::open(&options, tls(&options).unwrap().map(Arc::new))
+        let listeners = Listeners::open(&options, tls(&options).unwrap().map(Arc::new))
             .await
             .unwrap();
-        assert_eq!(doors.web_url, doors.base_url);
-        assert!(doors.web_url.starts_with("http://"), "{}", doors.web_url);
+        assert_eq!(listeners.web_url, listeners.base_url);
+        assert!(
+            listeners.web_url.starts_with("http://"),
+            "{}",
+            listeners.web_url
+        );
 
-        let files = [own.cert.pem(), own.signing_key.serialize_pem()];
+        let files = [
+            self_signed.cert.pem(),
+            self_signed.signing_key.serialize_pem(),
+        ];
         let [certificate, key] =
             ["certificate", "key"].map(|it| directory.path().join(it));
         for (file, text) in [&certificate, &key].into_iter().zip(files) {
@@ -151,11 +159,15 @@ mod tests {
         }
         options.scheduler.tls_certificate = Some(certificate);
         options.scheduler.tls_key = Some(key);
-        let doors = Listeners::open(&options, tls(&options).unwrap().map(Arc::new))
+        let listeners = Listeners::open(&options, tls(&options).unwrap().map(Arc::new))
             .await
             .unwrap();
-        let port = doors.api.local_addr().unwrap().port();
-        assert_eq!(doors.web_url, format!("https://127.0.0.1:{port}"));
-        assert!(doors.base_url.starts_with("http://"), "{}", doors.base_url);
+        let port = listeners.api.local_addr().unwrap().port();
+        assert_eq!(listeners.web_url, format!("https://127.0.0.1:{port}"));
+        assert!(
+            listeners.base_url.starts_with("http://"),
+            "{}",
+            listeners.base_url
+        );
     }
 }

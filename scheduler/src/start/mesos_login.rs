@@ -62,17 +62,17 @@ impl MesosLogin {
     pub(super) async fn validate_cluster(
         &self,
         options: &Options,
-        service: &Registration,
-        within: Duration,
+        registration: &Registration,
+        timeout: Duration,
     ) -> Result<(), String> {
-        if options.scheduler.masters != service.masters
+        if options.scheduler.masters != registration.masters
             && let Ok(Ok(listed)) =
-                tokio::time::timeout(within, self.client.get_frameworks()).await
+                tokio::time::timeout(timeout, self.client.get_frameworks()).await
             && !listed
                 .frameworks
                 .iter()
                 .filter_map(|framework| framework.framework_info.id.as_ref())
-                .any(|id| id.value == service.framework_id)
+                .any(|id| id.value == registration.framework_id)
         {
             return Err("scheduler.zookeeper has a service that the masters of scheduler.masters do not know. A drill or a second \
                     installation needs a ZooKeeper path of its own".to_owned());
@@ -82,8 +82,8 @@ impl MesosLogin {
 
     /// Returns whether the master accepts the credential. Fails if no master answers within the
     /// timeout.
-    pub(super) async fn is_accepted(&self, within: Duration) -> Result<bool, String> {
-        let asked = async {
+    pub(super) async fn is_accepted(&self, timeout: Duration) -> Result<bool, String> {
+        let attempt = async {
             while self.masters.get().is_empty() {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
@@ -92,7 +92,7 @@ impl MesosLogin {
                 .await
                 .map_err(|error| error.to_string())
         };
-        let answer = tokio::time::timeout(within, asked).await;
+        let answer = tokio::time::timeout(timeout, attempt).await;
         answer.unwrap_or_else(|_| {
             Err("found no master that answers. Check scheduler.masters".to_owned())
         })

@@ -44,10 +44,10 @@ pub fn main() -> ExitCode {
             .map(|uninstall| (uninstall.loaded, uninstall.refused_identity)),
         false => command_line.load().map(|loaded| (loaded, Vec::new())),
     };
-    let (loaded, refused_identity) = match loaded {
-        Ok((mut loaded, refused_identity)) => {
+    let (loaded, invalid_identity_options) = match loaded {
+        Ok((mut loaded, invalid_identity_options)) => {
             marathon.complete(&mut loaded.options);
-            (loaded, refused_identity)
+            (loaded, invalid_identity_options)
         }
         Err(errors) => {
             eprintln!("{errors}");
@@ -56,7 +56,7 @@ pub fn main() -> ExitCode {
     };
     // Read the options again only from a regular file, because a pipe cannot be read twice.
     let file = command_line.options.as_ref().filter(|path| path.is_file());
-    let remarks = options_file_warnings(
+    let file_warnings = options_file_warnings(
         &file
             .and_then(|path| std::fs::read(path).ok())
             .unwrap_or_default(),
@@ -67,15 +67,15 @@ pub fn main() -> ExitCode {
             .warnings
             .iter()
             .for_each(|it| eprintln!("warning: {it}"));
-        for remark in &remarks {
-            eprintln!("{remark}");
+        for warning in &file_warnings {
+            eprintln!("{warning}");
         }
         return ExitCode::SUCCESS;
     }
     let options = &loaded.options;
     logging::start(options.service.log_level, options.scheduler.log_format);
-    for remark in &remarks {
-        tracing::info!("{remark}");
+    for warning in &file_warnings {
+        tracing::info!("{warning}");
     }
     for warning in &loaded.warnings {
         tracing::warn!("{warning}");
@@ -92,7 +92,10 @@ pub fn main() -> ExitCode {
     // Get the binary's path now. After a package upgrade, the kernel would return the path of the
     // deleted file.
     let binary = std::env::current_exe();
-    match run(StartOptions::new(&loaded, marathon), &refused_identity) {
+    match run(
+        StartOptions::new(&loaded, marathon),
+        &invalid_identity_options,
+    ) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if options.scheduler.standby && error.is_lock_lost() => {
             tracing::warn!("standing by again: {}", error_chain(&error));
@@ -161,14 +164,17 @@ const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// wakes its threads in turn, so with its default of 10 s, a few polling clients keep all threads of the largest burst alive.
 const IDLE_THREAD_LIFETIME: Duration = Duration::from_millis(100);
 
-fn run(started: StartOptions, refused_identity: &[&str]) -> Result<(), StartError> {
+fn run(
+    start_options: StartOptions,
+    invalid_identity_options: &[&str],
+) -> Result<(), StartError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .thread_keep_alive(IDLE_THREAD_LIFETIME)
         .enable_all()
         .build()
         .map_err(StartError::Runtime)?;
-    let ended = runtime.block_on(async {
+    let result = runtime.block_on(async {
         let (stop, shutdown) = watch::channel(false);
         let mut signals = JoinSet::new();
         signals.spawn(async move {
@@ -184,15 +190,16 @@ fn run(started: StartOptions, refused_identity: &[&str]) -> Result<(), StartErro
                 stop.send_replace(true);
             }
         });
-        let running = start::run(started, refused_identity, shutdown.clone());
+        let running =
+            start::run(start_options, invalid_identity_options, shutdown.clone());
         match Box::pin(running).await {
             Err(error) if error.is_lock_lost() && *shutdown.borrow() => Ok(()),
-            ended => ended,
+            result => result,
         }
     });
     // All tasks belong to the runtime, and end with it.
     runtime.shutdown_timeout(TASK_SHUTDOWN_TIMEOUT);
-    ended
+    result
 }
 
 /// Formats an error and all its sources as one line.

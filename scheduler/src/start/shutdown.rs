@@ -26,7 +26,7 @@ const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// when the last request has been answered.
 pub(super) async fn save_state(
     backups: &BackupService,
-    owners: &StateControllers,
+    state_controllers: &StateControllers,
     history_writer: &HistoryWriter,
     api_closed: oneshot::Receiver<()>,
 ) {
@@ -34,7 +34,7 @@ pub(super) async fn save_state(
     let steps = async {
         tokio::join!(
             history_writer.write_at_shutdown(),
-            owners.secrets.refresh(),
+            state_controllers.secrets.refresh(),
             backups.shut_down(),
             api_closed
         )

@@ -50,17 +50,17 @@ pub(super) fn validate_files(options: &Options) -> Result<(), StartError> {
 
 /// Serves the standby's API and reports its readiness, until the future is dropped.
 pub(super) async fn serve(
-    started: &StartOptions,
+    start_options: &StartOptions,
     credentials: &Credentials,
-    place: ZooKeeperPlace,
+    zookeeper_location: ZooKeeperPlace,
     login: Option<MesosLogin>,
     readiness: watch::Sender<Readiness>,
 ) -> Result<!, StartError> {
-    let (doors, url) =
-        match Listeners::open(&started.options, credentials.tls.clone()).await {
-            Ok(doors) => {
-                let url = doors.web_url.clone();
-                (Some(doors), Ok(url))
+    let (listeners, url) =
+        match Listeners::open(&start_options.options, credentials.tls.clone()).await {
+            Ok(listeners) => {
+                let url = listeners.web_url.clone();
+                (Some(listeners), Ok(url))
             }
             // A port that is in use is not fatal, because the active scheduler may run on the same
             // host.
@@ -77,9 +77,9 @@ pub(super) async fn serve(
     let (lock, lock_receiver) = watch::channel(LockState::Pending);
     let router = standby::router(Arc::clone(&credentials.access), lock_receiver);
     let reporter = Reporter {
-        started: started.clone(),
+        started: start_options.clone(),
         credentials: credentials.clone(),
-        place,
+        place: zookeeper_location,
         login,
         url,
         lock,
@@ -89,8 +89,8 @@ pub(super) async fn serve(
         logged: None,
     };
     tokio::task::spawn_blocking(move || reporter.run());
-    if let Some(doors) = doors {
-        doors.serve_router(router).await;
+    if let Some(listeners) = listeners {
+        listeners.serve_router(router).await;
     }
     std::future::pending().await
 }
@@ -142,31 +142,33 @@ impl Reporter {
     /// Keeps validating and reporting until the ZooKeeper session fails or this scheduler takes
     /// over.
     fn observe(&mut self, store: &Store) -> Result<(), StoreError> {
-        let mut due = Instant::now();
-        let (mut validated, mut files) =
+        let mut next_validation_at = Instant::now();
+        let (mut validated_inputs, mut files) =
             (None, credentials::paths(&self.started.options));
-        let (mut login_due, mut is_rejected) =
-            (due, *self.readiness.borrow() == Readiness::Rejected);
+        let (mut next_login_at, mut is_login_rejected) = (
+            next_validation_at,
+            *self.readiness.borrow() == Readiness::Rejected,
+        );
         while let Some(zookeeper) = store.zookeeper() {
             if let Some(login) = &self.login
-                && Instant::now() >= login_due
+                && Instant::now() >= next_login_at
             {
                 if let Ok(is_accepted) =
                     self.runtime.block_on(login.is_accepted(LOGIN_TIMEOUT))
                 {
-                    is_rejected = !is_accepted;
+                    is_login_rejected = !is_accepted;
                 }
-                login_due = Instant::now() + LOGIN_INTERVAL;
+                next_login_at = Instant::now() + LOGIN_INTERVAL;
             }
             let state = match zookeeper.active_scheduler() {
-                Ok(None) if is_rejected => LockState::Declined(REJECTED),
+                Ok(None) if is_login_rejected => LockState::Declined(REJECTED),
                 Ok(active) => active.map_or(LockState::Pending, LockState::HeldBy),
                 Err(_) if zookeeper.state_access()? == StateAccess::Refused => {
                     LockState::Refused
                 }
                 Err(error) => return Err(error),
             };
-            let is_refused = matches!(state, LockState::Refused);
+            let is_zookeeper_refused = matches!(state, LockState::Refused);
             let active = match &state {
                 LockState::HeldBy(active) => Some(active.as_str()),
                 _ => None,
@@ -182,13 +184,15 @@ impl Reporter {
                 target,
                 Version::of(&files),
                 start_files::changed(),
-                is_rejected,
+                is_login_rejected,
                 secrets.clone(),
             ));
-            if !is_refused && (Instant::now() >= due || inputs != validated) {
+            if !is_zookeeper_refused
+                && (Instant::now() >= next_validation_at || inputs != validated_inputs)
+            {
                 let mut report = self.local_report();
                 let problems = &mut report.status.problems;
-                problems.extend(is_rejected.then(|| REJECTED.to_owned()));
+                problems.extend(is_login_rejected.then(|| REJECTED.to_owned()));
                 if zookeeper.state_access()? == StateAccess::Refused {
                     problems
                         .push(format!("after a restart it would be {ZOOKEEPER_REFUSES}"));
@@ -200,7 +204,7 @@ impl Reporter {
                 self.log(&report.status.problems);
                 let (readiness, interval) = if report.status.is_ready() {
                     (Readiness::Ready, VALIDATE_INTERVAL)
-                } else if is_rejected {
+                } else if is_login_rejected {
                     (Readiness::Rejected, RETRY_INTERVAL)
                 } else {
                     (Readiness::NotReady, RETRY_INTERVAL)
@@ -210,7 +214,8 @@ impl Reporter {
                         *state = readiness;
                     }
                 });
-                (due, validated) = (Instant::now() + interval, inputs);
+                (next_validation_at, validated_inputs) =
+                    (Instant::now() + interval, inputs);
                 zookeeper.report_standby(report)?;
             }
             if !self.wait_for_next_poll() {
@@ -251,11 +256,16 @@ impl Reporter {
         report: &mut StandbyReport,
     ) -> Result<Options, StartError> {
         let options = self.started.effective(store)?.options;
-        if let Some((login, service)) = self.login.as_ref().zip(Registration::read(store))
+        if let Some((login, registration)) =
+            self.login.as_ref().zip(Registration::read(store))
         {
             report.status.problems.extend(
                 self.runtime
-                    .block_on(login.validate_cluster(&options, &service, LOGIN_TIMEOUT))
+                    .block_on(login.validate_cluster(
+                        &options,
+                        &registration,
+                        LOGIN_TIMEOUT,
+                    ))
                     .err(),
             );
         }
@@ -267,14 +277,14 @@ impl Reporter {
         let comparison = secrets.compare(&options);
         report.status.problems.extend(comparison.problems);
         report.other_secrets = comparison.differences;
-        if let Some(served) = self.validate_options(
+        if let Some(served_binaries) = self.validate_options(
             &options,
             &store.encrypted_cas()?,
             &EtcdHistory::read(store)?,
             report,
         ) {
             let report = &mut report.status;
-            match startup::preview(store, &self.started, &served.into())? {
+            match startup::preview(store, &self.started, &served_binaries.into())? {
                 Ok(preview) => {
                     let changes = preview
                         .changes

@@ -28,29 +28,31 @@ const TERM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 ///
 /// As [`Store::open`] and [`Store::open_when_ready`].
 pub(crate) async fn open_store(options: &Options) -> Result<Store, StoreError> {
-    let place = resolve_location(options, &SecretReader::without_account()).await?;
-    Ok(open(options, place, None).await?.with_unsupervised_tasks())
+    let location = resolve_location(options, &SecretReader::without_account()).await?;
+    Ok(open(options, location, None)
+        .await?
+        .with_unsupervised_tasks())
 }
 
 /// Opens the state store and acquires its lock, for a scheduler that is about to become active. A
 /// standby also keeps waiting while ZooKeeper is unavailable. Returns `None` if the scheduler is
 /// shut down first.
 pub(super) async fn acquire(
-    started: &StartOptions,
+    start_options: &StartOptions,
     credentials: &Credentials,
     masters: &Result<Masters, Unusable>,
     shutdown: watch::Receiver<bool>,
 ) -> Result<Option<Store>, StartError> {
-    let options = &started.options;
-    let place = zookeeper_location(started, credentials).await?;
-    let standby_place = if options.scheduler.standby {
-        place.clone()
+    let options = &start_options.options;
+    let location = zookeeper_location(start_options, credentials).await?;
+    let standby_location = if options.scheduler.standby {
+        location.clone()
     } else {
         None
     };
-    let Some(observed) = standby_place else {
+    let Some(observed_location) = standby_location else {
         return tokio::select! {
-            store = wait_for_lock(options, place, None) => Ok(Some(store?)),
+            store = wait_for_lock(options, location, None) => Ok(Some(store?)),
             () = stopped(shutdown) => Ok(None),
         };
     };
@@ -58,7 +60,7 @@ pub(super) async fn acquire(
     let readiness = watch::Sender::new(Readiness::Unknown);
     // A DC/OS service account logs in only once the scheduler is active.
     let has_login =
-        credentials.mesos.is_some() || started.marathon.service_account.is_none();
+        credentials.mesos.is_some() || start_options.marathon.service_account.is_none();
     let login = if has_login {
         let masters = masters.clone()?;
         Some(MesosLogin::new(
@@ -74,18 +76,21 @@ pub(super) async fn acquire(
     {
         readiness.send_replace(Readiness::Rejected);
     }
-    let mut waiting =
-        std::pin::pin!(wait_for_lock(options, place, Some(readiness.subscribe())));
-    let ended = tokio::select! {
+    let mut waiting = std::pin::pin!(wait_for_lock(
+        options,
+        location,
+        Some(readiness.subscribe())
+    ));
+    let result = tokio::select! {
         store = &mut waiting => return Ok(Some(store?)),
-        Err(error) = standby::serve(started, credentials, observed, login, readiness.clone()) => Err(error),
+        Err(error) = standby::serve(start_options, credentials, observed_location, login, readiness.clone()) => Err(error),
         () = stopped(shutdown) => Ok(None),
     };
     readiness.send_replace(Readiness::Stopping);
     if let Ok(Ok(store)) = tokio::time::timeout(LEAVE_QUEUE_TIMEOUT, waiting).await {
         store.release();
     }
-    ended
+    result
 }
 
 /// Waits until this scheduler can no longer be sure that it holds the lock, and returns the error.
@@ -100,17 +105,17 @@ pub(super) async fn wait_for_lock_loss(store: &Store) -> StoreError {
 
 async fn wait_for_lock(
     options: &Options,
-    place: Option<ZooKeeperPlace>,
-    standby: Option<watch::Receiver<Readiness>>,
+    location: Option<ZooKeeperPlace>,
+    standby_readiness: Option<watch::Receiver<Readiness>>,
 ) -> Result<Store, StoreError> {
     let scheduler = &options.scheduler;
     loop {
         let is_waiting = || {
-            standby
+            standby_readiness
                 .as_ref()
                 .is_some_and(|state| *state.borrow() != Readiness::Stopping)
         };
-        match open(options, place.clone(), standby.clone()).await {
+        match open(options, location.clone(), standby_readiness.clone()).await {
             Err(error) if is_waiting() && error.passes_by() => {
                 tracing::warn!(%error, "standing by: waiting for ZooKeeper");
                 tokio::time::sleep(RETRY_INTERVAL).await;
@@ -126,10 +131,10 @@ async fn wait_for_lock(
 }
 
 async fn zookeeper_location(
-    started: &StartOptions,
+    start_options: &StartOptions,
     credentials: &Credentials,
 ) -> Result<Option<ZooKeeperPlace>, StartError> {
-    let (options, marathon) = (&started.options, &started.marathon);
+    let (options, marathon) = (&start_options.options, &start_options.marathon);
     let secrets = SecretReader::new(
         service_account(options, marathon)?,
         credentials.revoked.clone(),
@@ -144,23 +149,24 @@ async fn zookeeper_location(
             options.scheduler.zookeeper_credentials = None;
             Ok(resolve_location(&options, &secrets).await?)
         }
-        place => Ok(place?),
+        location => Ok(location?),
     }
 }
 
 async fn open(
     options: &Options,
-    place: Option<ZooKeeperPlace>,
-    standby: Option<watch::Receiver<Readiness>>,
+    location: Option<ZooKeeperPlace>,
+    standby_readiness: Option<watch::Receiver<Readiness>>,
 ) -> Result<Store, StoreError> {
     let scheduler = &options.scheduler;
-    let (Some(url), Some(mut place)) = (&scheduler.zookeeper, place) else {
+    let (Some(url), Some(mut location)) = (&scheduler.zookeeper, location) else {
         return Store::open(&scheduler.state_dir);
     };
-    place.is_standby = standby.is_some();
+    location.is_standby = standby_readiness.is_some();
     tracing::info!(%url, "opening the state store in ZooKeeper");
-    let opened =
-        tokio::task::spawn_blocking(move || Store::open_when_ready(&place, standby));
+    let opened = tokio::task::spawn_blocking(move || {
+        Store::open_when_ready(&location, standby_readiness)
+    });
     opened
         .await
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))

@@ -57,7 +57,7 @@ impl Subscriber {
         supervisor.spawn("mesos-role", &(operator_client()?, api.clone()), watch_role);
 
         let framework = framework::framework_info(&api.options, &model.state);
-        let looker = ServiceFinder {
+        let finder = ServiceFinder {
             witness: Witness::of(self.session_config(framework, access.clone())),
             master: operator_client()?,
             published: api.published.clone(),
@@ -69,7 +69,7 @@ impl Subscriber {
             let state = if state.has_begun() {
                 Ok(state)
             } else {
-                looker
+                finder
                     .find_initial_state(self.lost_state.clone(), &api.members)
                     .await
             };

@@ -153,7 +153,7 @@ impl RestartLoop {
     async fn run<F: Future<Output = ()>>(self, start: impl Fn() -> F) {
         let mut failures = 0;
         loop {
-            let started = Instant::now();
+            let started_at = Instant::now();
             let task = failpoint::panic_on_request(self.name, Box::pin(start()));
             let mut task = Box::pin(AssertUnwindSafe(task).catch_unwind());
             let outcome = match timeout(FAULT_ENDS_AFTER, &mut task).await {
@@ -171,7 +171,7 @@ impl RestartLoop {
             if self.shutdown.is_cancelled() {
                 return;
             }
-            if started.elapsed() >= BACKOFF_ENDS_AFTER {
+            if started_at.elapsed() >= BACKOFF_ENDS_AFTER {
                 failures = 0;
             }
             failures += 1;

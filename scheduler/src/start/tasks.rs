@@ -40,13 +40,17 @@ pub(super) fn register_backups(supervisor: &Supervisor, api: &ApiState) {
     for (name, task) in BackgroundTask::ALL {
         supervisor.spawn(name, backups, move |backups| backups.run(task));
     }
-    let follower = OptionsFollower {
+    let options_watcher = OptionsFollower {
         backups: Arc::clone(backups),
         published: published.clone(),
         store: Arc::clone(&api.store),
         applied: published.borrow().target_id.clone().into(),
     };
-    supervisor.spawn("backup-options", &Arc::new(follower), OptionsFollower::run);
+    supervisor.spawn(
+        "backup-options",
+        &Arc::new(options_watcher),
+        OptionsFollower::run,
+    );
     supervisor.spawn("backup-credentials", backups, options::watch_credentials);
     let reporter = BackupReporter {
         backups: Arc::clone(backups),
@@ -62,10 +66,10 @@ pub(super) fn register_backups(supervisor: &Supervisor, api: &ApiState) {
         facts: facts.clone(),
     };
     supervisor.spawn("backup-proofs", &proofs, ProofReporter::run);
-    let links = (Arc::clone(backups), published.clone(), facts.clone());
+    let task_inputs = (Arc::clone(backups), published.clone(), facts.clone());
     supervisor.spawn(
         "newest-backup",
-        &links,
+        &task_inputs,
         |(backups, published, facts)| async move {
             BackupPositionReporter::new(backups, published, facts)
                 .watch_newest()
@@ -79,12 +83,12 @@ pub(super) fn register_backups(supervisor: &Supervisor, api: &ApiState) {
 pub(super) fn register_state(
     supervisor: &Supervisor,
     api: &ApiState,
-    owners: &StateControllers,
+    state_controllers: &StateControllers,
     history_writer: &HistoryWriter,
 ) {
     supervisor.spawn("ca-key", &api.certificates, Certificates::watch_key);
-    supervisor.spawn("secrets", &owners.secrets, SecretWatcher::run);
-    supervisor.spawn("state-copies", &owners.copies, StateCopies::run);
+    supervisor.spawn("secrets", &state_controllers.secrets, SecretWatcher::run);
+    supervisor.spawn("state-copies", &state_controllers.copies, StateCopies::run);
     supervisor.spawn(
         "event-store",
         history_writer,
@@ -101,39 +105,45 @@ pub(super) fn register_state(
 
 /// Spawns the tasks that query the etcd members and report to the event loop.
 pub(super) fn register_members(supervisor: &Supervisor, api: &ApiState) {
-    let links = (
+    let task_inputs = (
         api.members.clone(),
         api.published.clone(),
         api.facts.clone(),
     );
-    supervisor.spawn(PROBER_TASK, &links, |(client, published, facts)| {
+    supervisor.spawn(PROBER_TASK, &task_inputs, |(client, published, facts)| {
         probing::probe_members(client, published, facts)
     });
-    supervisor.spawn("hash-comparison", &links, |(client, published, facts)| {
-        hashing::compare_members(client, published, facts)
-    });
+    supervisor.spawn(
+        "hash-comparison",
+        &task_inputs,
+        |(client, published, facts)| hashing::compare_members(client, published, facts),
+    );
     let secrets = api.secrets.clone();
     supervisor.spawn(
         "root-password",
-        &links,
+        &task_inputs,
         move |(client, published, facts)| {
             users::watch_password(client, secrets.clone(), published, facts)
         },
     );
-    let authorities = Arc::clone(&api.certificates);
-    supervisor.spawn("certificates", &links, move |(client, published, facts)| {
-        certificates::watch_certificates(
-            client,
-            Arc::clone(&authorities),
-            published,
-            facts,
-        )
-    });
+    let ca_controller = Arc::clone(&api.certificates);
+    supervisor.spawn(
+        "certificates",
+        &task_inputs,
+        move |(client, published, facts)| {
+            certificates::watch_certificates(
+                client,
+                Arc::clone(&ca_controller),
+                published,
+                facts,
+            )
+        },
+    );
     supervisor.spawn("breaker", &api.members.breaker, Breaker::watch);
     let (backups, fence) = (Arc::clone(&api.backups), api.store.fence());
     supervisor.spawn(
         "snapshot-comparison",
-        &links,
+        &task_inputs,
         move |(_, published, facts)| {
             comparison::compare_large_databases(
                 Arc::clone(&backups),
@@ -144,7 +154,7 @@ pub(super) fn register_members(supervisor: &Supervisor, api: &ApiState) {
         },
     );
     let backups = Arc::clone(&api.backups);
-    supervisor.spawn("revisions", &links, move |(client, published, _)| {
+    supervisor.spawn("revisions", &task_inputs, move |(client, published, _)| {
         revisions::watch_revisions(Arc::clone(&backups), client, published)
     });
     supervisor.spawn("history", api, |api| {

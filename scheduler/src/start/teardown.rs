@@ -16,15 +16,15 @@ pub(super) fn replace_framework(
     initial_state: &mut InitialState,
 ) -> Result<(), StoreError> {
     let model = &mut initial_state.model;
-    let named = initial_state
+    let confirmed_id = initial_state
         .options
         .service
         .replace_framework
         .clone()
         .map(FrameworkId);
     let names_current_framework =
-        named.is_some() && named.as_ref() == model.state.framework_id();
-    if !names_current_framework || named != store.removed_framework()? {
+        confirmed_id.is_some() && confirmed_id.as_ref() == model.state.framework_id();
+    if !names_current_framework || confirmed_id != store.removed_framework()? {
         return Ok(());
     }
     let launches = model
@@ -32,7 +32,7 @@ pub(super) fn replace_framework(
         .slots()
         .values()
         .filter_map(|slot| slot.running());
-    let ends: Vec<_> = launches
+    let terminal_statuses: Vec<_> = launches
         .map(|launch| TaskStatus {
             task_id: launch.task_id.clone(),
             agent_id: Some(launch.agent_id.clone()),
@@ -41,7 +41,7 @@ pub(super) fn replace_framework(
             report: None,
         })
         .collect();
-    for status in ends {
+    for status in terminal_statuses {
         model.apply(Event::TaskStatus(status), clock::monotonic());
     }
     let state = &mut model.state;

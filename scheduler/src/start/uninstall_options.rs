@@ -57,28 +57,30 @@ impl UninstallOptions {
 
     fn from_sources(sources: &Sources, marathon: &Marathon) -> Result<Self, LoadErrors> {
         let (mut loaded, errors) = load::load_despite_errors(sources)?;
-        let mut refused: Vec<&str> = errors.iter().filter_map(LoadError::about).collect();
-        let mut ignored: Vec<String> = errors.iter().map(ToString::to_string).collect();
+        let mut invalid_options: Vec<&str> =
+            errors.iter().filter_map(LoadError::about).collect();
+        let mut ignored_errors: Vec<String> =
+            errors.iter().map(ToString::to_string).collect();
         use_package_etcd(&mut loaded.options, marathon);
         require_authentication(&mut loaded.options);
         if let Err(error) = masters::authorities(&loaded.options) {
-            ignored.push(error.to_string());
+            ignored_errors.push(error.to_string());
             loaded.options.scheduler.mesos_ca = None;
-            refused.push(MESOS_CA);
+            invalid_options.push(MESOS_CA);
         }
-        let refused_identity = IDENTITY_OPTIONS
+        let invalid_identity_options = IDENTITY_OPTIONS
             .into_iter()
-            .filter(|option| refused.contains(option))
+            .filter(|option| invalid_options.contains(option))
             .collect();
         loaded
             .warnings
-            .extend(ignored.into_iter().map(|message| Warning {
+            .extend(ignored_errors.into_iter().map(|message| Warning {
                 option: "uninstall",
                 message,
             }));
         Ok(UninstallOptions {
             loaded,
-            refused_identity,
+            refused_identity: invalid_identity_options,
         })
     }
 }

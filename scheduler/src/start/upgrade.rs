@@ -19,15 +19,15 @@ use etcd_backup_service::read_credentials;
 /// instead, because it would convert the state, which the previous release could then no longer
 /// open. The options are checked separately, in `options_gate.rs`.
 pub(super) async fn validate(
-    started: &StartOptions,
+    start_options: &StartOptions,
     credentials: &Credentials,
     masters: &Result<Masters, Unusable>,
     store: &Store,
 ) -> Result<(), StartError> {
-    if !store.needs_upgrade()? || started.marathon.removes_service {
+    if !store.needs_upgrade()? || start_options.marathon.removes_service {
         return Ok(());
     }
-    let options = started.effective(store)?.options;
+    let options = start_options.effective(store)?.options;
     let state_dir = &options.scheduler.state_dir;
     if let Some(refusal) = store.executors_prevent_upgrade(state_dir).await? {
         return Err(StartupError::NotUpgraded(vec![refusal]).into());
@@ -38,13 +38,13 @@ pub(super) async fn validate(
         refusals.push(error.to_string());
     }
     let secrets = SecretReader::new(
-        service_account(&options, &started.marathon)?,
+        service_account(&options, &start_options.marathon)?,
         credentials.revoked.clone(),
     );
     let unusable = inspection::unusable_certificates(&options, &secrets).await;
     refusals.extend(unusable.iter().map(ToString::to_string));
-    if let Some(place) = &options.backup.credentials
-        && let Err(error) = read_credentials(&secrets, Some(place)).await
+    if let Some(location) = &options.backup.credentials
+        && let Err(error) = read_credentials(&secrets, Some(location)).await
     {
         refusals.push(format!("cannot use backup.credentials: {error}"));
     }

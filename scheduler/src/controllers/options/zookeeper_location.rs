@@ -16,16 +16,16 @@ pub(crate) async fn resolve_location(
         return Ok(None);
     };
     let file = scheduler.zookeeper_credentials_file();
-    let place = ZooKeeperPlace::new(url, file, options.service.name.as_str())?;
+    let location = ZooKeeperPlace::new(url, file, options.service.name.as_str())?;
     if file.is_some() {
-        return Ok(Some(place));
+        return Ok(Some(location));
     }
     let Some(source) = scheduler.zookeeper_credentials.as_deref() else {
-        return Ok(Some(place));
+        return Ok(Some(location));
     };
     let text = secrets.read_text(source).await;
     let text = text.map_err(|why| StoreError::CredentialsNotFetched { why })?;
-    place.with_fetched_credentials(&text).map(Some)
+    location.with_fetched_credentials(&text).map(Some)
 }
 
 #[cfg(test)]

@@ -79,21 +79,25 @@ impl History {
         host: &str,
         files: &Digests,
     ) -> Vec<String> {
-        let is_outdated = |option: &str, own| {
+        let is_outdated = |option: &str, local_secrets| {
             self.host != host
                 && !is_host_specific(option)
-                && self.problem(option, own).is_some()
+                && self.problem(option, local_secrets).is_some()
         };
         files
             .iter()
-            .filter(|(option, own)| is_outdated(option, own))
+            .filter(|(option, local_secrets)| is_outdated(option, local_secrets))
             .map(|(option, _)| option.clone())
             .collect()
     }
 
-    fn problem(&self, option: &str, own: &BTreeSet<Secret>) -> Option<&'static str> {
-        let mut missing = self.current.get(option)?.difference(own);
-        if self.has_retired(option, own) {
+    fn problem(
+        &self,
+        option: &str,
+        local_secrets: &BTreeSet<Secret>,
+    ) -> Option<&'static str> {
+        let mut missing = self.current.get(option)?.difference(local_secrets);
+        if self.has_retired(option, local_secrets) {
             Some("has a secret that was removed on the active scheduler's host")
         } else {
             missing
@@ -110,12 +114,16 @@ impl History {
             .any(|secret| secrets.contains(secret))
     }
 
-    /// Records the `new` digests of the files on `host`. Returns each option whose file has
+    /// Records the `new_digests` of the files on `host`. Returns each option whose file has
     /// changed, with a description of the change.
-    pub(super) fn update(&mut self, host: &str, new: Digests) -> Vec<(String, String)> {
+    pub(super) fn update(
+        &mut self,
+        host: &str,
+        new_digests: Digests,
+    ) -> Vec<(String, String)> {
         let is_takeover = std::mem::replace(&mut self.host, host.to_owned()) != host;
         let mut changes = Vec::new();
-        for (option, secrets) in new {
+        for (option, secrets) in new_digests {
             let Some(old) = self.current.insert(option.clone(), secrets.clone()) else {
                 continue;
             };
@@ -123,32 +131,32 @@ impl History {
                 continue;
             }
             if is_takeover && is_host_specific(&option) {
-                if let Some(kept_files) = &mut self.kept
-                    && let Some(kept) = kept_files.get_mut(&option)
-                    && *kept == old
+                if let Some(safe_copy) = &mut self.kept
+                    && let Some(copied_secrets) = safe_copy.get_mut(&option)
+                    && *copied_secrets == old
                 {
-                    *kept = secrets;
+                    *copied_secrets = secrets;
                 }
                 continue;
             }
-            let mut how = format!(
+            let mut description = format!(
                 "{} added, {} removed",
                 secrets.difference(&old).count(),
                 old.difference(&secrets).count()
             );
             if self.has_retired(&option, &secrets) {
-                how += "; an earlier secret is in use again";
+                description += "; an earlier secret is in use again";
             }
             let retired = self.retired.entry(option.clone()).or_default();
             retired.retain(|secret| !secrets.contains(secret));
             if is_takeover {
-                how += "; the scheduler that took over has another file";
+                description += "; the scheduler that took over has another file";
             }
             if !is_takeover || REVOCABLE_OPTIONS.contains(&option.as_str()) {
                 retired.extend(old.difference(&secrets).cloned());
                 retired.drain(..retired.len().saturating_sub(RETIRED_LIMIT));
             }
-            changes.push((option, how));
+            changes.push((option, description));
         }
         let lines = self
             .current
@@ -156,8 +164,10 @@ impl History {
             .into_iter()
             .flatten()
             .chain(self.retired.get(TOKENS).into_iter().flatten());
-        let known: BTreeSet<&String> = lines.map(|line| &line.digest).collect();
-        self.token_ids.retain(|line, _| known.contains(line));
+        let remembered_digests: BTreeSet<&String> =
+            lines.map(|line| &line.digest).collect();
+        self.token_ids
+            .retain(|line, _| remembered_digests.contains(line));
         if self.kept.is_none() {
             self.mark_kept();
         }
@@ -180,13 +190,17 @@ impl History {
 
     pub(super) fn compare(&self, standby: &Digests) -> Comparison {
         let mut comparison = Comparison::default();
-        for (option, own) in standby
+        for (option, local_secrets) in standby
             .iter()
             .filter(|(option, _)| !is_host_specific(option))
         {
-            if let Some(problem) = self.problem(option, own) {
+            if let Some(problem) = self.problem(option, local_secrets) {
                 comparison.problems.push(format!("its {option} {problem}"));
-            } else if self.current.get(option).is_some_and(|active| active != own) {
+            } else if self
+                .current
+                .get(option)
+                .is_some_and(|active| active != local_secrets)
+            {
                 comparison.differences.push(option.clone());
             }
         }

@@ -80,8 +80,8 @@ struct WatchedFiles {
 
 impl WatchedFiles {
     fn new(target: TargetId, options: &Options, key: String) -> Self {
-        let (paths, to_read) = (files(options), files(options));
-        let read = move || Ok(Snapshot::read(&to_read, &key));
+        let (paths, paths_to_read) = (files(options), files(options));
+        let read = move || Ok(Snapshot::read(&paths_to_read, &key));
         WatchedFiles {
             target,
             snapshot: CredentialFile::new(
@@ -179,9 +179,9 @@ impl SecretWatcher {
             .retain(|option, _| watched.paths.contains_key(option.as_str()));
         let changes = revocations.update(&host, &snapshot);
         self.revoked.replace(revocations.retired_secrets());
-        for (option, how) in changes {
-            let event =
-                NewEvent::of_service(What::SecretChanged { option }).because(Some(how));
+        for (option, description) in changes {
+            let event = NewEvent::of_service(What::SecretChanged { option })
+                .because(Some(description));
             self.events.add(vec![event], clock::now());
         }
         let outdated: Vec<OutdatedFile> = watched

@@ -13,7 +13,9 @@ use crate::adapters::retired_secrets::RetiredSecrets;
 /// In what way a credential file of the active scheduler is outdated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outdated {
+    /// The file contains some revoked secrets, which are ignored.
     SomeRetired,
+    /// Every secret in the file is revoked.
     AllRetired,
     /// The file differs from the previous scheduler's file, but is used as it is.
     Unfiltered,
@@ -96,12 +98,12 @@ impl Revocations {
             return;
         }
         secrets.retain(|secret| !revoked.contains(self.history.id_of(secret)));
-        let how = if secrets.is_empty() {
+        let kind = if secrets.is_empty() {
             Outdated::AllRetired
         } else {
             Outdated::SomeRetired
         };
-        self.outdated.insert(option.to_owned(), how);
+        self.outdated.insert(option.to_owned(), kind);
         // Keeps the current secrets that this outdated file has never contained. They were not
         // removed from it, so they must not be recorded as retired.
         let previous = self.previous.get(option);

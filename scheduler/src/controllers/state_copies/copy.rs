@@ -85,10 +85,10 @@ pub(super) fn choose<'a>(
     candidates: &'a [StateCopy],
     masters: &[String],
 ) -> Option<&'a StateCopy> {
-    let of_this_mesos = candidates
+    let from_same_masters = candidates
         .iter()
         .filter(|copy| copy.state.masters == masters);
-    if let Some(newest) = of_this_mesos.max_by_key(|copy| copy.id.number) {
+    if let Some(newest) = from_same_masters.max_by_key(|copy| copy.id.number) {
         return Some(newest);
     }
     match candidates {
@@ -97,10 +97,13 @@ pub(super) fn choose<'a>(
     }
 }
 
-/// Returns the copies that no backup needs: those of the installation's `own` copies (oldest first)
+/// Returns the copies that no backup needs: those of the installation's `own_copies` (oldest first)
 /// that a newer copy had replaced before the oldest backup began.
-pub(super) fn expired(own: &[StateCopyId], oldest_backup_ms: u64) -> &[StateCopyId] {
-    &own[..own
+pub(super) fn expired(
+    own_copies: &[StateCopyId],
+    oldest_backup_ms: u64,
+) -> &[StateCopyId] {
+    &own_copies[..own_copies
         .partition_point(|id| id.number <= oldest_backup_ms)
         .saturating_sub(1)]
 }
@@ -173,9 +176,9 @@ mod tests {
 
     #[test]
     fn a_copy_stays_as_long_as_a_backup_of_its_time() {
-        let own = [10, 20, 30].map(|number| copy(number, "").id);
+        let own_copies = [10, 20, 30].map(|number| copy(number, "").id);
         assert_eq!(
-            [0, 19, 20, 99].map(|oldest| expired(&own, oldest).len()),
+            [0, 19, 20, 99].map(|oldest| expired(&own_copies, oldest).len()),
             [0, 0, 1, 2]
         );
     }

@@ -106,18 +106,18 @@ pub(crate) struct StateCopies {
 
 impl StateCopies {
     pub(crate) fn open(
-        wiring: StateCopyDependencies,
+        dependencies: StateCopyDependencies,
         options: &Options,
     ) -> Result<Self, StoreError> {
-        let (entry, installation) = Entry::open(&wiring.store, KEY)?;
+        let (entry, installation) = Entry::open(&dependencies.store, KEY)?;
         Ok(StateCopies {
-            backups: wiring.backups,
+            backups: dependencies.backups,
 
-            published: wiring.published,
-            facts: wiring.facts,
-            findings: wiring.findings,
-            certificates: wiring.certificates,
-            store: wiring.store,
+            published: dependencies.published,
+            facts: dependencies.facts,
+            findings: dependencies.findings,
+            certificates: dependencies.certificates,
+            store: dependencies.store,
             masters: options.scheduler.masters.clone(),
             entry,
             installation: tokio::sync::Mutex::new(installation),
@@ -142,7 +142,7 @@ impl StateCopies {
     /// Keeps the state copy in the backup store up to date, until the event loop ends. While the
     /// scheduler has no state yet, it searches for the copies of a lost installation instead.
     pub(crate) async fn run(self: Arc<Self>) {
-        let version = |published: &Published| {
+        let copied_parts = |published: &Published| {
             let state = &published.state;
             (
                 published.target_id.clone(),
@@ -152,7 +152,7 @@ impl StateCopies {
             )
         };
         let mut updates = self.published.clone();
-        let (mut attempted, mut due) = (None, Instant::now());
+        let (mut last_inputs, mut next_attempt_at) = (None, Instant::now());
         let mut changes = credential_file::Changes::subscribe();
         while !self.facts.is_closed() {
             let published = self.published();
@@ -160,11 +160,11 @@ impl StateCopies {
                 self.look_for_lost_state().await;
             } else if self.is_configured() {
                 let inputs = Some((
-                    version(&published),
+                    copied_parts(&published),
                     self.backups.facts().options().store.clone(),
                     self.certificates.keys_for_writing().ok(),
                 ));
-                if inputs != attempted || Instant::now() >= due {
+                if inputs != last_inputs || Instant::now() >= next_attempt_at {
                     let saved = self
                         .backups
                         .supervise_state_copy(self.save(&published))
@@ -173,20 +173,20 @@ impl StateCopies {
                         .unwrap_or_else(|error| Err(error.into()))
                         .err()
                         .map(|error| error.to_string());
-                    due = Instant::now()
+                    next_attempt_at = Instant::now()
                         + failure
                             .as_ref()
                             .map_or(READ_BACK_INTERVAL, |_| RETRY_INTERVAL);
-                    attempted = inputs;
+                    last_inputs = inputs;
                     self.report(failure);
                 }
             } else {
-                attempted = None;
+                last_inputs = None;
                 self.report(None);
             }
             tokio::select! {
                 () = changes.next_or_retry() => {}
-                _ = updates.wait_for(|newer| version(newer) != version(&published)) => {}
+                _ = updates.wait_for(|newer| copied_parts(newer) != copied_parts(&published)) => {}
             }
         }
     }
@@ -242,9 +242,9 @@ impl StateCopies {
         drop(installation);
 
         let store = self.backups.open_store().await?;
-        let mut own = store.state_copies().await?;
-        own.retain(|id| id.installation == name);
-        let is_current = match own.last() {
+        let mut own_copies = store.state_copies().await?;
+        own_copies.retain(|id| id.installation == name);
+        let is_current = match own_copies.last() {
             // A copy that cannot be read, for example in an archive storage class, is useless and
             // counts as outdated.
             Some(id) => read(&store, id)
@@ -253,9 +253,11 @@ impl StateCopies {
             None => false,
         };
         if !is_current {
-            let number = clock::now()
-                .0
-                .max(own.last().map_or(0, |id| id.number.saturating_add(1)));
+            let number = clock::now().0.max(
+                own_copies
+                    .last()
+                    .map_or(0, |id| id.number.saturating_add(1)),
+            );
             let copy = StateCopy {
                 id: StateCopyId {
                     installation: name,
@@ -272,7 +274,7 @@ impl StateCopies {
         }
         let catalog = self.backups.facts().catalog;
         let listing = catalog.listing();
-        let oldest = if listing.has_backups_listed {
+        let oldest_backup_ms = if listing.has_backups_listed {
             listing
                 .backups
                 .iter()
@@ -281,7 +283,7 @@ impl StateCopies {
         } else {
             None
         };
-        for id in copy::expired(&own, oldest.unwrap_or_default()) {
+        for id in copy::expired(&own_copies, oldest_backup_ms.unwrap_or_default()) {
             if let Err(error) = store.delete_state_copy(id).await {
                 warn!(%id, %error, "cannot delete an old copy of the state");
                 break;

@@ -35,20 +35,18 @@ fn describe(copy: &StateCopy) -> String {
 }
 
 /// Returns the newest state copy of each installation that one of the `keys` decrypts, or only the
-/// copy with the ID `wanted`. Also returns the IDs of all copies in the store.
+/// copy with the ID `requested_id`. Also returns the IDs of all copies in the store.
 pub(crate) async fn newest_readable(
     store: &Store,
     keys: &[Key],
-    wanted: Option<&str>,
+    requested_id: Option<&str>,
 ) -> Result<(Vec<StateCopy>, Vec<StateCopyId>), StoreError> {
     let ids = store.state_copies().await?;
     let mut found = Vec::new();
     for installation in ids.chunk_by(|one, next| one.installation == next.installation) {
-        for id in installation
-            .iter()
-            .rev()
-            .filter(|id| wanted.is_none_or(|wanted| wanted == id.to_string()))
-        {
+        for id in installation.iter().rev().filter(|id| {
+            requested_id.is_none_or(|requested_id| requested_id == id.to_string())
+        }) {
             let file = read(store, id).await?;
             if let Some(copy) = keys.iter().find_map(|key| file.decrypt(id, key)) {
                 found.push(copy);
@@ -65,9 +63,9 @@ impl StateCopies {
     }
 
     pub(super) async fn look_for_lost_state(&self) {
-        let mut why = None;
+        let mut not_adopted_reason = None;
         if self.installation.lock().await.name.is_none() && self.is_configured() {
-            why = match self.candidates(None).await {
+            not_adopted_reason = match self.candidates(None).await {
                 Ok((found, _)) => {
                     (!found.is_empty()).then_some(NotAdopted::StateCopyFound)
                 }
@@ -77,46 +75,48 @@ impl StateCopies {
         // Checks the installation again, because an operator may have restored or ignored the
         // copies during the search.
         let installation = self.installation.lock().await;
-        let new = if installation.name.is_none() && why.is_some() {
-            LostState::Undecided(why)
+        let new_state = if installation.name.is_none() && not_adopted_reason.is_some() {
+            LostState::Undecided(not_adopted_reason)
         } else {
             installation.lost_state()
         };
-        self.lost
-            .send_if_modified(|state| std::mem::replace(state, new.clone()) != new);
+        self.lost.send_if_modified(|state| {
+            std::mem::replace(state, new_state.clone()) != new_state
+        });
     }
 
     /// Returns the result of [`newest_readable`]. Copies of uninstalled installations are left out,
-    /// unless one is `wanted` by its ID.
+    /// unless one is named by `requested_id`.
     async fn candidates(
         &self,
-        wanted: Option<&str>,
+        requested_id: Option<&str>,
     ) -> Result<(Vec<StateCopy>, Vec<StateCopyId>), StateCopyError> {
         let store = self.backups.open_store().await?;
         self.certificates.fetch_key().await;
         let keys = self.certificates.keys_for_reading();
         let (mut found, ids) =
-            newest_readable(&store, keys.as_deref().unwrap_or_default(), wanted).await?;
+            newest_readable(&store, keys.as_deref().unwrap_or_default(), requested_id)
+                .await?;
         if !ids.is_empty() {
             keys?;
-            if found.is_empty() && wanted.is_none() {
+            if found.is_empty() && requested_id.is_none() {
                 return Err(StateCopyError::OtherKey);
             }
         }
-        found.retain(|copy| wanted.is_some() || !copy.state.is_uninstalled);
+        found.retain(|copy| requested_id.is_some() || !copy.state.is_uninstalled);
         Ok((found, ids))
     }
 
-    /// Returns the state copy with the ID `wanted`, or by default the lost installation's copy,
-    /// together with warnings for the operator.
+    /// Returns the state copy with the ID `requested_id`, or by default the lost installation's
+    /// copy, together with warnings for the operator.
     pub(crate) async fn find(
         &self,
-        wanted: Option<&str>,
+        requested_id: Option<&str>,
     ) -> Result<(StateCopy, Vec<String>), StateCopyError> {
         if !self.is_configured() {
             return Err(StateCopyError::NotConfigured);
         }
-        let (found, ids) = self.candidates(wanted).await?;
+        let (found, ids) = self.candidates(requested_id).await?;
         let chosen = match copy::choose(&found, &self.masters) {
             Some(chosen) => chosen,
             None if found.is_empty() => return Err(StateCopyError::NotFound),
@@ -134,13 +134,13 @@ impl StateCopies {
             .iter()
             .rfind(|id| id.installation == chosen.id.installation && **id > chosen.id)
         {
-            let why = if wanted.is_some() {
+            let explanation = if requested_id.is_some() {
                 ""
             } else {
                 ", but is damaged or needs a newer key"
             };
             warnings.push(format!(
-                "Its CAs and options may be outdated: the copy {newest} is newer{why}."
+                "Its CAs and options may be outdated: the copy {newest} is newer{explanation}."
             ));
         }
         if chosen.state.masters != self.masters {
@@ -228,15 +228,15 @@ impl StateCopies {
     /// Restores the CAs from `copy`. The CA numbers are persisted before the CAs are imported,
     /// because CAs that the persisted state does not name are dropped.
     async fn restore_cas(&self, copy: &StateCopy) -> Result<(), StateCopyError> {
-        let numbers = &copy.state.authority;
+        let ca_generations = &copy.state.authority;
         let persisted = async {
             self.facts
-                .send_event(Event::AuthorityRestored(numbers.clone()))
+                .send_event(Event::AuthorityRestored(ca_generations.clone()))
                 .await
                 .ok()?;
             self.published
                 .clone()
-                .wait_for(|published| published.state.authority() == numbers)
+                .wait_for(|published| published.state.authority() == ca_generations)
                 .await
                 .ok()
                 .map(drop)
@@ -252,7 +252,7 @@ impl StateCopies {
         })
         .await;
         imported.map_err(|_| StateCopyError::Interrupted)??;
-        self.certificates.renew_own(numbers).await?;
+        self.certificates.renew_own(ca_generations).await?;
         Ok(())
     }
 }

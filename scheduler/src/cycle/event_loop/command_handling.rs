@@ -82,20 +82,20 @@ impl EventLoop {
             let _ = reply.send(Err(CommandRefusal::NoStore(error.to_string())));
             return true;
         }
-        let about = command.pod();
+        let pod = command.pod();
         let is_plan_command = matches!(command, Command::TellPlan { .. });
         // Saving volumes changes no member, so later member events are not attributed to that
         // command.
         let has_consequences =
             !is_dry_run && !matches!(command, Command::SaveVolumes { .. });
-        let newest = self.newest_operation();
+        let newest_before = self.newest_operation();
         let outcome = if is_dry_run {
             self.dry_run(command, &by)
         } else {
             self.apply_command(command, &by)
         };
         let newest_after = self.newest_operation();
-        let has_started_operation = newest_after != newest;
+        let has_started_operation = newest_after != newest_before;
         let operation = if has_started_operation {
             newest_after
         } else {
@@ -106,7 +106,7 @@ impl EventLoop {
             operation,
             by,
             request,
-            about,
+            about: pod,
             has_consequences,
             reply,
         });
@@ -156,21 +156,21 @@ impl EventLoop {
         for (reply, id) in self.started_jobs.drain(..) {
             let _ = reply.send(id);
         }
-        for answer in std::mem::take(&mut self.answers) {
+        for response in std::mem::take(&mut self.answers) {
             let PendingResponse {
                 by,
                 request,
-                about,
+                about: pod,
                 has_consequences,
                 outcome,
                 operation,
                 reply,
-            } = answer;
+            } = response;
             let journal = &mut self.wiring.journal;
-            let noted =
-                journal.note_request(&by, &request, about, &outcome, clock::now());
+            let request_sequence =
+                journal.note_request(&by, &request, pod, &outcome, clock::now());
             if outcome.is_ok() && has_consequences {
-                journal.note_begun(noted, about, by);
+                journal.note_begun(request_sequence, pod, by);
             }
             let _ = reply.send(outcome.map(|remarks| Accepted { remarks, operation }));
         }
@@ -178,23 +178,23 @@ impl EventLoop {
 
     /// Validates a command without applying it. If the validation returns no message, the text of
     /// the command's preview is returned instead.
-    fn dry_run(&self, command: Command, by: &Actor) -> Taken {
+    fn dry_run(&self, command: Command, actor: &Actor) -> Taken {
         if let Command::SaveVolumes { pod } = command {
             return validation::preview_save(&self.model, pod).map(Some);
         }
-        let (event, message) = self.validate_command(command.clone(), by)?;
+        let (event, message) = self.validate_command(command.clone(), actor)?;
         // A dry run of a plan command does not open the CAs, because that could create a new CA.
         if !matches!(command, Command::TellPlan { .. }) {
             self.open_cas_for(&event)?;
         }
         match message {
             Some(message) => Ok(Some(message)),
-            None => self.preview(command, by),
+            None => self.preview(command, actor),
         }
     }
 
-    fn apply_command(&mut self, command: Command, by: &Actor) -> Taken {
-        let (event, message) = self.validate_command(command, by)?;
+    fn apply_command(&mut self, command: Command, actor: &Actor) -> Taken {
+        let (event, message) = self.validate_command(command, actor)?;
         self.open_cas_for(&event)?;
         self.apply(event);
         Ok(message)
@@ -203,7 +203,7 @@ impl EventLoop {
     pub(super) fn validate_command(
         &self,
         command: Command,
-        by: &Actor,
+        actor: &Actor,
     ) -> Result<(Event, Option<String>), CommandRefusal> {
         let is_uninstalled = self.model.state.uninstall().is_some();
         if let Command::TellPlan { part, .. } = &command
@@ -215,7 +215,7 @@ impl EventLoop {
                        etcd.tls_ca";
             return Err(CommandRefusal::NoAuthorities(why.to_owned()));
         }
-        command.validate(&self.model, by.to_string())
+        command.validate(&self.model, actor.to_string())
     }
 
     /// Opens or creates the CAs that the command in `event` needs, so that the command is refused
@@ -237,7 +237,7 @@ impl EventLoop {
             Command::ChangeTarget { target, .. } => target.tls,
             _ => TlsStage::Off,
         };
-        let next = match command {
+        let cas_to_open = match command {
             Command::TellPlan { verb, part } => {
                 let command = PlanCommand {
                     verb: *verb,
@@ -251,7 +251,8 @@ impl EventLoop {
             }
             _ => None,
         };
-        let opened = next.map_or(Ok(()), |numbers| certificates.open(&numbers));
+        let opened = cas_to_open
+            .map_or(Ok(()), |ca_generations| certificates.open(&ca_generations));
         opened.map_err(|error| CommandRefusal::NoAuthorities(error.to_string()))
     }
 }

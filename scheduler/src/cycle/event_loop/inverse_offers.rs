@@ -35,6 +35,7 @@ pub(super) struct InverseOffers {
     unlisted: BTreeMap<AgentId, UnlistedWindow>,
 }
 
+/// A maintenance window that an inverse offer names, but that the schedule does not show.
 #[derive(Default)]
 struct UnlistedWindow {
     schedules_read: u32,

@@ -37,9 +37,10 @@ impl EventLoop {
             } => {
                 info!(%master, %framework_id, epoch = epoch.0, "subscribed");
                 let reserver = &mut self.wiring.frame.reserver;
-                let named = self.model.state.reserved_as();
-                let named = named.map_or(&framework_id, |it| &it.0);
-                reserver.reserved_as.clone_from(named);
+                let reserving_framework = self.model.state.reserved_as();
+                let reserving_framework =
+                    reserving_framework.map_or(&framework_id, |it| &it.0);
+                reserver.reserved_as.clone_from(reserving_framework);
                 reserver.framework_id.clone_from(&framework_id);
                 self.apply(Event::Subscribed {
                     epoch: epoch.0,
@@ -213,17 +214,20 @@ impl EventLoop {
         request: CertificateRequest,
     ) {
         let (agent, executor) = (message.agent_id, message.executor_id);
-        let from = (agent.value.as_str(), executor.value.as_str());
+        let sender = (agent.value.as_str(), executor.value.as_str());
         let (state, frame, pod) = (&self.model.state, &self.wiring.frame, request.pod);
-        let wanted = match Certificates::judge(state, frame, from, request) {
-            Ok(wanted) => wanted,
+        let issuance = match Certificates::judge(state, frame, sender, request) {
+            Ok(issuance) => issuance,
             Err(error) => {
                 self.refused_certificates.note(&executor.value, pod, &error);
                 // A refused request from an executor that does not run the pod is not recorded as a
                 // problem of that pod.
                 if !matches!(error, NoCertificates::NotItsPod) {
-                    let refused = Some(error.to_string());
-                    self.apply(Event::CertificatesAnswered { pod, refused });
+                    let refusal = Some(error.to_string());
+                    self.apply(Event::CertificatesAnswered {
+                        pod,
+                        refused: refusal,
+                    });
                 }
                 return;
             }
@@ -232,12 +236,15 @@ impl EventLoop {
         let facts = self.wiring.fact_sender.clone();
         let mesos_jobs = self.wiring.mesos_jobs.clone();
         spawn_detached(async move {
-            let Some(signed) = certificates.sign(&wanted).await else {
+            let Some(signed) = certificates.sign(&issuance).await else {
                 return;
             };
-            let refused = signed.as_ref().err().map(ToString::to_string);
+            let refusal = signed.as_ref().err().map(ToString::to_string);
             // Sending the event and sending the job fail only if the process is shutting down.
-            let answered = Event::CertificatesAnswered { pod, refused };
+            let answered = Event::CertificatesAnswered {
+                pod,
+                refused: refusal,
+            };
             let _ = facts.send_event(answered).await;
             let Ok(signed) = signed else {
                 return;
@@ -327,8 +334,8 @@ impl EventLoop {
             // Mesos has no reason code for a failed download, so the message text is checked.
             if status.message().contains(FETCH_FAILED) {
                 let errors = self.wiring.fetch_errors.borrow();
-                let known = pod.and_then(|pod| errors.get(&pod));
-                match known {
+                let fetch_error = pod.and_then(|pod| errors.get(&pod));
+                match fetch_error {
                     Some((target, error)) if *target == self.model.target_id => {
                         translated.words.clone_from(error);
                     }

@@ -15,7 +15,7 @@ use crate::state::commands::{Actor, Command, Taken};
 impl EventLoop {
     /// Validates a command without applying it. If it would be accepted, the returned text also
     /// describes the impact on clients and what the command would wait for first.
-    pub(super) fn preview(&self, command: Command, by: &Actor) -> Taken {
+    pub(super) fn preview(&self, command: Command, actor: &Actor) -> Taken {
         let pod = command.pod();
         let is_cancel = matches!(command, Command::CancelReplace { .. });
         let starts_plan = matches!(
@@ -67,8 +67,8 @@ impl EventLoop {
             }
             _ => None,
         };
-        let (event, message) = self.validate_command(command, by)?;
-        let first = match pod {
+        let (event, message) = self.validate_command(command, actor)?;
+        let first_wait = match pod {
             // After a cancelled replacement, the pod's waiting reason is about the member that
             // leaves, so it is not shown.
             Some(_) if is_cancel => None,
@@ -78,9 +78,12 @@ impl EventLoop {
             None if starts_plan => self.first_new_reason(event),
             None => None,
         };
-        let first = first.map(|reason| format!("What comes first: {reason}."));
-        let sentences: Vec<String> =
-            message.into_iter().chain(impact).chain(first).collect();
+        let first_wait = first_wait.map(|reason| format!("What comes first: {reason}."));
+        let sentences: Vec<String> = message
+            .into_iter()
+            .chain(impact)
+            .chain(first_wait)
+            .collect();
         Ok((!sentences.is_empty()).then(|| sentences.join(" ")))
     }
 
@@ -105,10 +108,10 @@ fn first_reason(model: &Model, event: Event, pod: SlotName) -> Option<WaitingRea
 }
 
 fn reasons_after(model: &Model, event: Event) -> BTreeMap<SlotName, WaitingReason> {
-    let turn = turn_at(clock::monotonic().max(model.clock));
+    let pass_context = turn_at(clock::monotonic().max(model.clock));
     let mut model = model.clone();
-    model.apply(event, turn.now);
-    plan(&model, &turn).waiting
+    model.apply(event, pass_context.now);
+    plan(&model, &pass_context).waiting
 }
 
 #[cfg(test)]
@@ -125,15 +128,15 @@ mod tests {
         model.observed.probes_mut().for_each(|it| it.at = now);
         model.clock = now;
         let pod = SlotName::of(1);
-        let first = |model: &Model| {
+        let first_reason_code = |model: &Model| {
             let reason =
                 first_reason(model, Command::RestartPod { pod }.by("alice"), pod);
             reason.map(|reason| reason.code())
         };
-        assert_eq!(first(&model), Some("stopping"));
+        assert_eq!(first_reason_code(&model), Some("stopping"));
         let other = model.state.edit_slots().get_mut(SlotName::of(2)).unwrap();
         other.edit_launch().as_mut().unwrap().stop_asked = Some(StopCause::Restart);
         // A member that has been asked to stop counts as down.
-        assert_eq!(first(&model), Some("stop_would_cost_quorum"));
+        assert_eq!(first_reason_code(&model), Some("stop_would_cost_quorum"));
     }
 }

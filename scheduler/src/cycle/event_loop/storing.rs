@@ -42,16 +42,16 @@ impl EventLoop {
         if *state == self.stored {
             return Ok(());
         }
-        let points = if effects.is_empty() {
+        let failpoints = if effects.is_empty() {
             &[EVENT]
         } else {
             effects
         };
-        points
+        failpoints
             .iter()
             .for_each(|point| failpoint::hit(Stage::BeforeStore, point));
         self.version = self.save(state.clone()).await?;
-        points
+        failpoints
             .iter()
             .for_each(|point| failpoint::hit(Stage::AfterStore, point));
         self.delete_unused_binaries(state);
@@ -150,9 +150,9 @@ impl EventLoop {
         Ok(())
     }
 
-    fn publish_waiting_reason(&self, why: WaitingReason) {
+    fn publish_waiting_reason(&self, reason: WaitingReason) {
         let facts = SchedulerFacts {
-            service_waiting: Some(why),
+            service_waiting: Some(reason),
             ..SchedulerFacts::default()
         };
         let mut published = Published::of(&self.model, facts, clock::monotonic())
@@ -168,8 +168,8 @@ impl EventLoop {
 
     /// Updates the CAs and the scheduler's own client certificate after the CA rotation has reached
     /// a new stage.
-    fn open_cas(&self, numbers: &Authority) {
-        if let Err(error) = self.wiring.certificates.open(numbers) {
+    fn open_cas(&self, ca_generations: &Authority) {
+        if let Err(error) = self.wiring.certificates.open(ca_generations) {
             warn!(%error, "cannot open the CAs");
         }
     }
@@ -177,13 +177,13 @@ impl EventLoop {
     /// Deletes the scheduler's copies of the binaries that neither `state` nor the target refers to
     /// any more.
     fn delete_unused_binaries(&self, state: &PersistedState) {
-        let programs = |state: &PersistedState| -> Vec<Programs> {
+        let binaries_of = |state: &PersistedState| -> Vec<Programs> {
             let launch_configs = state.launch_configs();
             launch_configs
                 .map(|launch_config| launch_config.program.clone())
                 .collect()
         };
-        let mut needed = programs(state);
+        let mut needed = binaries_of(state);
         let are_all_needed = self
             .stored
             .launch_configs()

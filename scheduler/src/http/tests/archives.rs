@@ -38,9 +38,9 @@ async fn with_backup() -> (Service, Manifest) {
         ..Manifest::default()
     };
     let store = backups.open_store().await.unwrap();
-    let mut writing = store.begin_for(&manifest).unwrap();
-    writing.put(&database).await.unwrap();
-    let manifest = writing.finish(manifest).await.unwrap();
+    let mut writer = store.begin_for(&manifest).unwrap();
+    writer.put(&database).await.unwrap();
+    let manifest = writer.finish(manifest).await.unwrap();
     (service, manifest)
 }
 
@@ -74,16 +74,16 @@ async fn every_format_has_a_length_over_http_1_0() {
     let (service, backup) = with_backup().await;
     for format in ["tar.gz", "db", "db.zst"] {
         let path = format!("/v1/backups/{}/archive?format={format}", backup.id);
-        let whole = download(&service, &path, &[]).await;
-        assert_eq!(whole.status, 200);
-        let length = whole.body.len().to_string();
+        let full_download = download(&service, &path, &[]).await;
+        assert_eq!(full_download.status, 200);
+        let length = full_download.body.len().to_string();
         assert_eq!(
-            whole.header(header::CONTENT_LENGTH),
+            full_download.header(header::CONTENT_LENGTH),
             Some(&*length),
             "{format}"
         );
         if format == "db.zst" {
-            assert!(zstd::decode_all(&*whole.body).unwrap() == database());
+            assert!(zstd::decode_all(&*full_download.body).unwrap() == database());
         }
     }
 }
@@ -93,8 +93,8 @@ async fn a_download_is_resumed_only_with_the_same_archive() {
     let (service, backup) = with_backup().await;
     let by_id = format!("/v1/backups/{}/archive", backup.id);
     let latest = "/v1/backups/latest/archive";
-    let whole = download(&service, &by_id, &[]).await;
-    let etag = whole.header(header::ETAG).unwrap();
+    let full_download = download(&service, &by_id, &[]).await;
+    let etag = full_download.header(header::ETAG).unwrap();
     let weak = format!("W/{etag}");
     for (path, if_range, is_resumed) in [
         (&*by_id, None, true),
@@ -110,7 +110,10 @@ async fn a_download_is_resumed_only_with_the_same_archive() {
         let resumed = download(&service, path, &headers).await;
         let (status, from) = if is_resumed { (206, 500) } else { (200, 0) };
         assert_eq!(resumed.status, status, "{path} {if_range:?}");
-        assert!(resumed.body == whole.body[from..], "{path} {if_range:?}");
+        assert!(
+            resumed.body == full_download.body[from..],
+            "{path} {if_range:?}"
+        );
     }
 }
 

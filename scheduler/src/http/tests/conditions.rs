@@ -37,7 +37,7 @@ async fn every_interface_gives_each_code_the_same_severity() {
         serde_json::from_value(service.get("/v1/status").await.json()).unwrap();
     let doctor: DoctorReport =
         serde_json::from_value(service.get("/v1/doctor").await.json()).unwrap();
-    let (metrics, page) = (
+    let (metrics, web_ui_html) = (
         service.get("/v1/metrics/prometheus").await.body,
         service.get("/page/").await.body,
     );
@@ -79,8 +79,12 @@ async fn every_interface_gives_each_code_the_same_severity() {
             condition.is_fault(),
             "{code}"
         );
-        let mark = format!(">{name}</span> {subject}: ");
-        assert_eq!(page.contains(&mark), condition.is_fault(), "{code}");
+        let severity_badge = format!(">{name}</span> {subject}: ");
+        assert_eq!(
+            web_ui_html.contains(&severity_badge),
+            condition.is_fault(),
+            "{code}"
+        );
     }
 }
 

@@ -116,8 +116,8 @@ async fn the_last_lines_also_from_the_file_before() {
     assert_eq!(whole_log(&service, "lines=4").await, expected);
     assert_eq!(whole_log(&service, "lines=15000").await.len(), 15_000);
     assert_eq!(whole_log(&service, "lines=0").await, [""; 0]);
-    let of_executor = log(&service, "executor&lines=3").await.lines;
-    assert_eq!(of_executor, [new.lines().next().unwrap(), "a", "b"]);
+    let executor_lines = log(&service, "executor&lines=3").await.lines;
+    assert_eq!(executor_lines, [new.lines().next().unwrap(), "a", "b"]);
 
     // Follows the log while new lines are appended, and then across a log rotation.
     let end = log(&service, "lines=0").await.next;
@@ -176,29 +176,33 @@ async fn a_log_goes_on_after_a_restart() {
         .unwrap()
         .edit_launch() = None;
     service.state.published = watch::channel(Arc::new(published)).1;
-    let waits = log(&service, &format!("after={}", rest.next)).await;
+    let while_waiting = log(&service, &format!("after={}", rest.next)).await;
     assert_eq!(
-        (waits.lines, waits.next, waits.more),
+        (while_waiting.lines, while_waiting.next, while_waiting.more),
         (Vec::new(), rest.next, false)
     );
 }
 
 #[tokio::test]
 async fn why_there_is_no_log() {
-    async fn check(service: &Service, query: &str, status: u16, why: &str) {
+    async fn check(service: &Service, query: &str, status: u16, expected_text: &str) {
         let answer = service.get(&format!("/v1/pod/{query}")).await;
         assert_eq!(answer.status, status, "{query}: {}", answer.body);
-        assert!(answer.body.contains(why), "{query}: {}", answer.body);
+        assert!(
+            answer.body.contains(expected_text),
+            "{query}: {}",
+            answer.body
+        );
     }
     let (mut service, _) = with_files(&[(LOG, "refused")]).await;
     check(&service, "etcd-7/logs", 404, "Pod etcd-7 not found").await;
     check(&service, "etcd-0/logs", 404, "Mesos deletes logs").await;
     check(&service, "etcd-1/logs", 503, "access_sandboxes").await;
     check(&service, "etcd-1/logs?lines=x", 400, "whole number").await;
-    for mark in ["x", "a/b/stdout/1", "a/b/stderr/-1", "a/b%26c/stderr/1"] {
+    for cursor in ["x", "a/b/stdout/1", "a/b/stderr/-1", "a/b%26c/stderr/1"] {
         check(
             &service,
-            &format!("etcd-1/logs?after={mark}"),
+            &format!("etcd-1/logs?after={cursor}"),
             400,
             "`next`",
         )

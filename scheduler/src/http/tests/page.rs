@@ -59,17 +59,17 @@ impl Browser<'_> {
 
     /// Posts a form with the scheduler's own origin, as the web UI does.
     async fn post(&self, path: &str, form: &str) -> Answer {
-        let own = [("origin", "http://10.0.0.5:8080")];
-        self.send("POST", path, &own, form).await
+        let same_origin = [("origin", "http://10.0.0.5:8080")];
+        self.send("POST", path, &same_origin, form).await
     }
 
     async fn cookie(&self, token: &str) -> String {
-        let stranger = Browser {
+        let anonymous = Browser {
             service: self.service,
             token: None,
         };
         let form = format!("token={token}");
-        let answer = Box::pin(stranger.post("/page/sign-in", &form)).await;
+        let answer = Box::pin(anonymous.post("/page/sign-in", &form)).await;
         assert_eq!(answer.status, 303, "{}", answer.body);
         let cookie = answer.header(header::SET_COOKIE).to_owned();
         let (pair, rest) = cookie.split_once("; ").unwrap();
@@ -126,8 +126,10 @@ async fn the_browser_is_told_to_run_nothing_else() {
         assert!(!answer.body.contains(part), "{part}: {}", answer.body);
     }
     let tag = answer.header(header::ETAG);
-    let known = [("if-none-match", tag)];
-    let again = reader(&service).send("GET", "/page/", &known, "").await;
+    let if_none_match = [("if-none-match", tag)];
+    let again = reader(&service)
+        .send("GET", "/page/", &if_none_match, "")
+        .await;
     assert_eq!((again.status, again.body.as_str()), (304, ""));
     for file in ["style.css", "script.js", "icon.svg"] {
         let path = format!("/page/files/{file}");
@@ -176,8 +178,8 @@ async fn signing_in() {
     assert_eq!(answer.status, 401);
     let why = "The scheduler does not know this token.";
     assert!(answer.body.contains(why), "{}", answer.body);
-    let cookies = |answer: &Answer| answer.headers.contains_key(header::SET_COOKIE);
-    assert!(!cookies(&answer));
+    let sets_cookie = |answer: &Answer| answer.headers.contains_key(header::SET_COOKIE);
+    assert!(!sets_cookie(&answer));
     let answer = reader(&service).post("/page/sign-out", "").await;
     let cookie = answer.header(header::SET_COOKIE);
     assert!(
@@ -188,8 +190,8 @@ async fn signing_in() {
     assert_eq!(reader(&service).get("/v1/status").await.status, 401);
     let secure = [("origin", "https://10.0.0.5:8080")];
     let form = "token=read-read-read-read";
-    let nobody = stranger(&service);
-    let answer = nobody.send("POST", "/page/sign-in", &secure, form).await;
+    let anonymous = stranger(&service);
+    let answer = anonymous.send("POST", "/page/sign-in", &secure, form).await;
     assert!(answer.header(header::SET_COOKIE).ends_with("; Secure"));
 }
 
@@ -212,8 +214,8 @@ async fn other_sites_send_nothing() {
             403,
         ),
     ] {
-        let nobody = stranger(&service);
-        let answer = nobody.send("POST", "/page/sign-in", headers, form).await;
+        let anonymous = stranger(&service);
+        let answer = anonymous.send("POST", "/page/sign-in", headers, form).await;
         assert_eq!(answer.status, expected, "{headers:?}");
     }
     // A cross-site request is refused even with a valid token, because Admin Router would add the
@@ -247,8 +249,8 @@ async fn an_open_scheduler_is_only_shown() {
 /// command's text and whether it was a preview.
 fn accept_commands(service: &mut Service) -> Arc<std::sync::Mutex<Vec<(String, bool)>>> {
     let mut commands = std::mem::replace(&mut service.commands, Orders::channel().1);
-    let notes = Arc::new(std::sync::Mutex::new(Vec::new()));
-    let noted = Arc::clone(&notes);
+    let received_commands = Arc::new(std::sync::Mutex::new(Vec::new()));
+    let recorder = Arc::clone(&received_commands);
     tokio::spawn(async move {
         while let Some(order) = commands.recv().await {
             let prefix = if order.mode == Mode::DryRun {
@@ -256,11 +258,11 @@ fn accept_commands(service: &mut Service) -> Arc<std::sync::Mutex<Vec<(String, b
             } else {
                 ""
             };
-            let note = (
+            let entry = (
                 format!("{prefix}{}", order.command),
                 order.mode == Mode::Preview,
             );
-            noted.lock().unwrap().push(note);
+            recorder.lock().unwrap().push(entry);
             order
                 .reply
                 .send(Ok(crate::state::commands::Accepted::without_operation(
@@ -269,13 +271,13 @@ fn accept_commands(service: &mut Service) -> Arc<std::sync::Mutex<Vec<(String, b
                 .unwrap();
         }
     });
-    notes
+    received_commands
 }
 
 #[tokio::test]
 async fn an_action_is_shown_before_it_is_done() {
     let mut service = healthy();
-    let notes = accept_commands(&mut service);
+    let received_commands = accept_commands(&mut service);
     let token = Some("write-write-write");
     let writer = Browser {
         service: &service,
@@ -292,7 +294,7 @@ async fn an_action_is_shown_before_it_is_done() {
     assert_eq!(writer.post("/page/do", &sure).await.status, 303);
     let command = "replace etcd-1".to_owned();
     let expected = [(command.clone(), true), (command, false)];
-    assert_eq!(*notes.lock().unwrap(), expected);
+    assert_eq!(*received_commands.lock().unwrap(), expected);
     let unknown = writer.get("/page/ask?do=jump&on=etcd-1").await;
     assert_eq!(unknown.status, 404);
 }
@@ -301,13 +303,13 @@ async fn an_action_is_shown_before_it_is_done() {
 #[tokio::test]
 async fn buttons_and_routes_come_from_the_table() {
     let mut service = healthy();
-    let notes = accept_commands(&mut service);
+    let received_commands = accept_commands(&mut service);
     let token = Some("write-write-write");
     let writer = Browser {
         service: &service,
         token,
     };
-    let orders = [
+    let buttons = [
         ("restart", "etcd-1", "", "restart etcd-1 in place"),
         ("replace", "etcd-1", "", "replace etcd-1"),
         ("reset", "etcd-1", "", "replace etcd-1 in place"),
@@ -327,24 +329,24 @@ async fn buttons_and_routes_come_from_the_table() {
         ),
         ("restore", "7", r#"{"BACKUP": "7"}"#, "restore backup 7"),
     ];
-    for (name, on, body, expected) in orders {
+    for (name, subject, body, expected) in buttons {
         writer
-            .post("/page/do", &format!("do={name}&on={on}&sure=yes"))
+            .post("/page/do", &format!("do={name}&on={subject}&sure=yes"))
             .await;
         let method = if name == "keep" { "DELETE" } else { "POST" };
         let path = match name {
-            "keep" => format!("/v1/pod/{on}/replace"),
-            "drain" => format!("/v1/agents/{on}/drain"),
-            "start" | "interrupt" | "continue" => format!("/v1/plans/{on}/{name}"),
+            "keep" => format!("/v1/pod/{subject}/replace"),
+            "drain" => format!("/v1/agents/{subject}/drain"),
+            "start" | "interrupt" | "continue" => format!("/v1/plans/{subject}/{name}"),
             "defragment" | "free-space" => "/v1/plans/maintenance/start".to_owned(),
             "restore" => "/v1/plans/restore/start".to_owned(),
-            _ => format!("/v1/pod/{on}/{name}"),
+            _ => format!("/v1/pod/{subject}/{name}"),
         };
         service
             .ask_with(method, &path, Some(WRITE), body.into())
             .await;
-        let taken = std::mem::take(&mut *notes.lock().unwrap());
-        assert_eq!(taken, vec![(expected.to_owned(), false); 2]);
+        let received = std::mem::take(&mut *received_commands.lock().unwrap());
+        assert_eq!(received, vec![(expected.to_owned(), false); 2]);
     }
     for (path, status) in [
         ("/v1/uninstall?service=etcd&skip_lost_agents=true", 200),
@@ -364,7 +366,7 @@ async fn buttons_and_routes_come_from_the_table() {
     }
     let expected = ["uninstall etcd", "dry run: mark agent h as gone"];
     assert_eq!(
-        *notes.lock().unwrap(),
+        *received_commands.lock().unwrap(),
         expected.map(|it| (it.to_owned(), false))
     );
 }
@@ -395,9 +397,9 @@ async fn only_the_result_of_a_dry_run_says_that_it_is_one() {
 /// Stores a change of options in which `etcd.heartbeat_interval` went from 150 ms in the previous
 /// target to 200 ms in the current one.
 fn store_options_change(service: &Service) {
-    let before = TargetId("before".to_owned());
-    let present = service.state.published().target_id.clone();
-    for (id, interval) in [(&before, 150), (&present, 200)] {
+    let previous_id = TargetId("before".to_owned());
+    let current_id = service.state.published().target_id.clone();
+    for (id, interval) in [(&previous_id, 150), (&current_id, 200)] {
         let mut options = samples::options();
         options.etcd.heartbeat_interval.0 = interval;
         options.backup.credentials = Some("https://vault/hunter2".to_owned());
@@ -411,8 +413,8 @@ fn store_options_change(service: &Service) {
         service.state.store.put_sample_target(id, &stored).unwrap();
     }
     let mut published = Published::clone(&service.state.published());
-    *published.state.edit_target() = present;
-    published.state.edit_previous_targets().before_last_change = Some(before);
+    *published.state.edit_target() = current_id;
+    published.state.edit_previous_targets().before_last_change = Some(previous_id);
     service.publisher.send_replace(Arc::new(published));
 }
 
@@ -420,27 +422,30 @@ fn store_options_change(service: &Service) {
 async fn back_to_the_previous_options() {
     const BUTTON: &str = "Back to the previous options";
     let mut service = healthy();
-    let notes = accept_commands(&mut service);
+    let received_commands = accept_commands(&mut service);
     let token = Some("write-write-write");
     let writer = Browser {
         service: &service,
         token,
     };
     store_options_change(&service);
-    let seen = reader(&service).get("/page/options").await;
-    assert!(!seen.body.contains(BUTTON), "{}", seen.body);
-    let seen = writer.get("/page/options").await;
-    assert!(seen.body.contains(BUTTON), "{}", seen.body);
-    let shown = writer.post("/page/options", "previous=show").await.body;
+    let options_page = reader(&service).get("/page/options").await;
+    assert!(!options_page.body.contains(BUTTON), "{}", options_page.body);
+    let options_page = writer.get("/page/options").await;
+    assert!(options_page.body.contains(BUTTON), "{}", options_page.body);
+    let preview = writer.post("/page/options", "previous=show").await.body;
     let meaning = "<code>200 ms</code> becomes <code>150 ms</code>";
-    assert!(shown.contains(meaning), "{shown}");
+    assert!(preview.contains(meaning), "{preview}");
     assert!(
-        shown.contains("name=\"previous\" value=\"change\""),
-        "{shown}"
+        preview.contains("name=\"previous\" value=\"change\""),
+        "{preview}"
     );
-    assert!(notes.lock().unwrap().is_empty());
+    assert!(received_commands.lock().unwrap().is_empty());
     let done = writer.post("/page/options", "previous=change").await;
-    assert_eq!((done.status, notes.lock().unwrap().len()), (303, 1));
+    assert_eq!(
+        (done.status, received_commands.lock().unwrap().len()),
+        (303, 1)
+    );
 }
 
 #[tokio::test]
@@ -470,7 +475,7 @@ async fn a_form_that_was_left_open_undoes_no_change_of_somebody_else() {
 #[tokio::test]
 async fn readers_see_no_buttons_and_change_nothing() {
     let mut service = healthy();
-    let notes = accept_commands(&mut service);
+    let received_commands = accept_commands(&mut service);
     let reader = reader(&service);
     for path in ["/page/", "/page/pod?name=etcd-1", "/page/backups"] {
         let answer = reader.get(path).await;
@@ -482,7 +487,7 @@ async fn readers_see_no_buttons_and_change_nothing() {
     let sent = reader.post("/page/do", restart).await;
     let options = reader.post("/page/options", "node.count=5").await;
     assert_eq!([asked.status, sent.status, options.status], [403; 3]);
-    assert!(notes.lock().unwrap().is_empty());
+    assert!(received_commands.lock().unwrap().is_empty());
 }
 
 #[tokio::test]
@@ -509,13 +514,13 @@ async fn the_overview_shows_each_operation_and_then_its_result() {
 #[tokio::test]
 async fn a_sign_in_returns_to_its_page_and_never_to_another_site() {
     let service = healthy();
-    let nobody = stranger(&service);
-    let form = nobody.get("/page/pod?name=etcd-1").await.body;
+    let anonymous = stranger(&service);
+    let form = anonymous.get("/page/pod?name=etcd-1").await.body;
     assert!(
         form.contains(r#"name="page" value="pod?name=etcd-1""#),
         "{form}"
     );
-    let form = nobody.get("/page/download/7").await.body;
+    let form = anonymous.get("/page/download/7").await.body;
     for part in [
         r#"action="../sign-in""#,
         r#"href="../files/style.css""#,
@@ -529,7 +534,7 @@ async fn a_sign_in_returns_to_its_page_and_never_to_another_site() {
         ("a%0Ab", "./"),
     ] {
         let form = format!("token=read-read-read-read&page={page}");
-        let answer = nobody.post("/page/sign-in", &form).await;
+        let answer = anonymous.post("/page/sign-in", &form).await;
         assert_eq!(answer.header(header::LOCATION), location);
     }
     assert!(

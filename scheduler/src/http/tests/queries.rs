@@ -60,7 +60,10 @@ async fn an_unknown_parameter_is_refused_by_every_operation_that_changes_somethi
     let mut service = healthy();
     for (method, path, parameters) in mutating_operations() {
         let mut queries = vec!["unknown=1", "dryRun=true", "dry-run", "=true"];
-        if !parameters.iter().any(|known| known["name"] == "dry_run") {
+        if !parameters
+            .iter()
+            .any(|parameter| parameter["name"] == "dry_run")
+        {
             queries.push("dry_run=true");
         }
         for query in queries {

@@ -51,8 +51,8 @@ pub(super) async fn run(
     options: &Options,
     files: &Files,
 ) -> Result<CheckResults, InitError> {
-    let (state, service) = match read_state_store(options).await {
-        Ok((access, service)) => (Ok(access), service),
+    let (state, registration) = match read_state_store(options).await {
+        Ok((access, registration)) => (Ok(access), registration),
         Err(error) => (Err(error), None),
     };
     let is_installed =
@@ -86,7 +86,7 @@ pub(super) async fn run(
     } else {
         Installation::New
     };
-    if service.is_none() && (backups.is_ok() || files.has_new_backup_key) {
+    if registration.is_none() && (backups.is_ok() || files.has_new_backup_key) {
         match earlier_backups::find(options, files).await? {
             EarlierBackups::NothingToRestore => {}
             EarlierBackups::StateCopy => {
@@ -100,14 +100,17 @@ pub(super) async fn run(
             EarlierBackups::Moved(moved) => backups = Err(moved.to_string()),
         }
     }
-    let have_passed = [
+    let passed = [
         report("ZooKeeper", zookeeper),
-        report("Mesos", check_mesos(options, is_installed, service).await),
+        report(
+            "Mesos",
+            check_mesos(options, is_installed, registration).await,
+        ),
         report("backup store", backups),
         report("etcd", check_binaries(options).await),
     ];
     Ok(CheckResults {
-        have_passed: !have_passed.contains(&false),
+        have_passed: !passed.contains(&false),
         installation,
     })
 }
@@ -129,17 +132,17 @@ async fn read_state_store(
     let credentials = options.scheduler.zookeeper_credentials_file();
     // Connect without credentials if their file is missing, because `init` may be about to create
     // it.
-    let place = if credentials.is_some_and(|file| !file.exists()) {
+    let location = if credentials.is_some_and(|file| !file.exists()) {
         ZooKeeperPlace::new(url, None, options.service.name.as_str()).map(Some)
     } else {
         zookeeper_location::resolve_location(options, &SecretReader::without_account())
             .await
     };
-    let Some(place) = place.map_err(|error| error.to_string())? else {
+    let Some(location) = location.map_err(|error| error.to_string())? else {
         return Ok((None, None));
     };
     let access = tokio::task::spawn_blocking(move || {
-        let store = Store::observe(&place)?;
+        let store = Store::observe(&location)?;
         let access = store.zookeeper().map(ZooKeeper::state_access).transpose();
         access.map(|access| (access, Registration::read(&store)))
     });
@@ -152,7 +155,7 @@ async fn read_state_store(
 async fn check_mesos(
     options: &Options,
     is_installed: bool,
-    service: Option<Registration>,
+    registration: Option<Registration>,
 ) -> Outcome {
     let scheduler = &options.scheduler;
     let credential = scheduler
@@ -175,9 +178,9 @@ async fn check_mesos(
             .map_or(missing, |_| REJECTED)
             .to_owned());
     }
-    if let Some(service) = service {
+    if let Some(registration) = registration {
         login
-            .validate_cluster(options, &service, MASTERS_TIMEOUT)
+            .validate_cluster(options, &registration, MASTERS_TIMEOUT)
             .await?;
     }
     match login.client.get_agents().await {
@@ -200,26 +203,26 @@ fn check_capacity(options: &Options, agents: &[Agent]) -> Outcome {
     let agents: Vec<&Agent> = agents.iter().filter(|agent| agent.active).collect();
     let is_own =
         |resource| offers::reserved(resource, options.service.name.as_str()).is_some();
-    let own = agents
+    let agents_with_reservations = agents
         .iter()
         .filter(|agent| agent.total_resources.iter().any(is_own))
         .count();
-    if own > 0 {
+    if agents_with_reservations > 0 {
         return Ok(format!(
-            "{own} of {} agents have members or volumes of this service. See recovery/scheduler-loss.md in the manual",
+            "{agents_with_reservations} of {} agents have members or volumes of this service. See recovery/scheduler-loss.md in the manual",
             agents.len()
         ));
     }
-    let lacking = agents.iter().filter_map(|agent| {
+    let shortages = agents.iter().filter_map(|agent| {
         Some(format!(
             "{} lacks {}",
             agent.agent_info.hostname,
             shortage(options, agent)?
         ))
     });
-    let lacking: Vec<String> = lacking.collect();
+    let shortages: Vec<String> = shortages.collect();
     let (suitable, needed) = (
-        agents.len() - lacking.len(),
+        agents.len() - shortages.len(),
         options.node.count.get() as usize,
     );
     let summary = format!(
@@ -229,13 +232,13 @@ fn check_capacity(options: &Options, agents: &[Agent]) -> Outcome {
     if suitable >= needed {
         return Ok(summary);
     }
-    if agents.len() < needed && lacking.is_empty() {
+    if agents.len() < needed && shortages.is_empty() {
         return Err(format!(
             "{summary}, and {needed} are needed. Wait until more agents have registered, which takes minutes after a restart of \
              the masters or ZooKeeper, or add agents"
         ));
     }
-    let examples: String = lacking
+    let examples: String = shortages
         .iter()
         .take(5)
         .map(|line| format!("\n           {line}"))
@@ -262,11 +265,11 @@ fn shortage(options: &Options, agent: &Agent) -> Option<String> {
             .is_none_or(|top| roles.contains(&top.role))
     };
     let sum = |resources: &[v1::Resource], name: &str| -> f64 {
-        let named = resources
+        let matching = resources
             .iter()
             .filter(is_usable)
             .filter(|resource| resource.name == name);
-        named
+        matching
             .filter_map(|resource| resource.scalar.as_ref())
             .map(|scalar| scalar.value)
             .sum()
@@ -329,11 +332,11 @@ async fn check_backup_store(options: &Options, files: &Files) -> Outcome {
     let Some(url) = &options.backup.store else {
         return Ok("it is not used".to_owned());
     };
-    let named = files
+    let referenced_paths = files
         .store_settings
         .iter()
         .map(|(_, value)| Path::new(value));
-    if let Some(file) = named
+    if let Some(file) = referenced_paths
         .filter(|path| path.is_absolute() && path.is_file())
         .find(|file| is_unreadable_for(file, &options.scheduler.state_dir))
     {
@@ -343,7 +346,7 @@ async fn check_backup_store(options: &Options, files: &Files) -> Outcome {
             options.scheduler.state_dir.display()
         ));
     }
-    let listed = async {
+    let open_and_probe = async {
         let store = etcd_backup::Store::open(
             url,
             files.store_settings.clone(),
@@ -354,7 +357,7 @@ async fn check_backup_store(options: &Options, files: &Files) -> Outcome {
             .await?;
         store.probe().await.map(|()| store)
     };
-    let store = listed.await.map_err(|error| error.to_string())?;
+    let store = open_and_probe.await.map_err(|error| error.to_string())?;
     match store.directory().and_then(Path::parent) {
         Some(directory) if is_unwritable_for(directory, &options.scheduler.state_dir) => {
             Err(format!(
@@ -394,16 +397,16 @@ fn is_unreadable_for(file: &Path, state_dir: &Path) -> bool {
 }
 
 async fn check_binaries(options: &Options) -> Outcome {
-    let served = preview_binaries(options, &[], &EtcdHistory::default())
+    let served_binaries = preview_binaries(options, &[], &EtcdHistory::default())
         .await
         .map_err(|error| error.to_string())?;
-    let version = served.programs.version;
-    let start = StartOptions {
+    let version = served_binaries.programs.version;
+    let start_options = StartOptions {
         options: options.clone(),
         given: GivenOptions::default(),
         marathon: Default::default(),
     };
-    match startup::validate_first(&start, &served.into()) {
+    match startup::validate_first(&start_options, &served_binaries.into()) {
         Ok(_) => Ok(
             version.map_or("its version is unknown".to_owned(), |version| {
                 format!("version {version}")

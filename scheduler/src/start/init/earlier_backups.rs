@@ -69,10 +69,10 @@ pub(super) async fn find(
     let keys = certificates::provided_keys(options).await;
     Ok(
         match state_copies::newest_readable(&store, &keys, None).await {
-            Ok((found, _)) if found.iter().any(|copy| !copy.state.is_uninstalled) => {
+            Ok((copies, _)) if copies.iter().any(|copy| !copy.state.is_uninstalled) => {
                 EarlierBackups::StateCopy
             }
-            Ok((found, all)) if found.is_empty() && !all.is_empty() => {
+            Ok((copies, all_ids)) if copies.is_empty() && !all_ids.is_empty() => {
                 EarlierBackups::Unreadable(
                     "the store has this service's CAs and options, and only the kept ca.key opens them. New CAs lock out all clients",
                 )

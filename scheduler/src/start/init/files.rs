@@ -83,12 +83,12 @@ impl Files {
         // Also include the other secrets (mode 0640) in the directory. A secret may be named only
         // by an option that was set with `update start`, and a copy from another host belongs to
         // root, so the scheduler could not read it.
-        let copied = fs::read_dir(directory)
+        let other_secrets = fs::read_dir(directory)
             .into_iter()
             .flatten()
             .flatten()
             .map(|entry| entry.path());
-        let copied = copied.filter(|path| {
+        let other_secrets = other_secrets.filter(|path| {
             directory.ends_with("etcd-mesos")
                 && path
                     .metadata()
@@ -96,10 +96,14 @@ impl Files {
         });
         for path in secrets::files(options)
             .into_values()
-            .chain(copied)
+            .chain(other_secrets)
             .filter(|path| path.is_file())
         {
-            if files.all.iter().all(|(known, ..)| *known != path) {
+            if files
+                .all
+                .iter()
+                .all(|(listed_path, ..)| *listed_path != path)
+            {
                 let is_public = [
                     &scheduler.mesos_ca,
                     &scheduler.mesos_certificate,
@@ -125,7 +129,7 @@ impl Files {
     /// Adds the options file, with `text` if it has to be written. The file counts as a secret,
     /// because its URLs may contain passwords.
     pub(super) fn add_options(&mut self, path: &Path, text: Option<String>) {
-        self.all.retain(|(known, ..)| known != path);
+        self.all.retain(|(listed_path, ..)| listed_path != path);
         self.all.push((
             path.to_owned(),
             Kind::Secret,
@@ -153,16 +157,16 @@ impl Files {
     async fn add_store_credentials(
         &mut self,
         init: &Init,
-        place: Option<&str>,
+        location: Option<&str>,
     ) -> Result<(), InitError> {
-        let file = place.map(Path::new).filter(|path| path.is_absolute());
+        let file = location.map(Path::new).filter(|path| path.is_absolute());
         let is_new = file.is_some_and(|path| !path.exists());
         let source = if is_new {
             init.store_credentials.as_deref()
         } else {
-            place
+            location
         };
-        if init.store_credentials.is_some() && place.is_none() {
+        if init.store_credentials.is_some() && location.is_none() {
             print_line(
                 "note     --store-credentials is not read, because --store is missing",
             );
@@ -344,7 +348,7 @@ impl Files {
             _ => None,
         };
         for (path, kind, content) in &self.all {
-            let failed = |source| InitError::File {
+            let file_error = |source| InitError::File {
                 path: path.clone(),
                 source,
             };
@@ -353,7 +357,11 @@ impl Files {
                 Content::New(text) => create(path, text).map(|()| "created"),
                 Content::Replacement(text) => replace(path, text).map(|()| "wrote"),
             };
-            print_line(&format!("{:9}{}", verb.map_err(failed)?, path.display()));
+            print_line(&format!(
+                "{:9}{}",
+                verb.map_err(file_error)?,
+                path.display()
+            ));
             // Leave the permissions of existing files outside the directory alone, since other
             // programs may use them too.
             if matches!(content, Content::Existing)
@@ -364,12 +372,13 @@ impl Files {
             let mode = match kind {
                 Kind::Public => 0o644,
                 Kind::Secret | Kind::Irreplaceable if group.is_some() => {
-                    chown(path, Some(0), group).map_err(failed)?;
+                    chown(path, Some(0), group).map_err(file_error)?;
                     0o640
                 }
                 _ => 0o600,
             };
-            fs::set_permissions(path, Permissions::from_mode(mode)).map_err(failed)?;
+            fs::set_permissions(path, Permissions::from_mode(mode))
+                .map_err(file_error)?;
         }
         Ok(())
     }

@@ -29,9 +29,9 @@ pub(super) fn resolve(
     let address = own_address(init)?;
     let mut flags = flags(init);
     if !file.exists() || fs::read_to_string(file).is_ok_and(|text| text == PACKAGED) {
-        let mut all = defaults(init, address, file.parent().unwrap_or(file))?;
-        all.append(&mut flags);
-        let loaded = load(None, all)?;
+        let mut overrides = defaults(init, address, file.parent().unwrap_or(file))?;
+        overrides.append(&mut flags);
+        let loaded = load(None, overrides)?;
         return Ok((loaded.options.clone(), Some(options_file_text(&loaded))));
     }
     let current = load(Some(file), Vec::new())?.options;
@@ -42,7 +42,7 @@ pub(super) fn resolve(
         || init.schedulers.contains(&scheduler.listen.ip())
         || UdpSocket::bind((scheduler.listen.ip(), 0)).is_err()
     {
-        let programs = scheduler
+        let binaries_address = scheduler
             .programs_listen
             .as_ref()
             .and_then(|text| text.parse::<SocketAddr>().ok());
@@ -51,7 +51,7 @@ pub(super) fn resolve(
             addresses(
                 address,
                 scheduler.listen.port(),
-                programs.map(|programs| programs.port()),
+                binaries_address.map(|address| address.port()),
             ),
         );
     }
@@ -95,19 +95,20 @@ pub(super) fn validate_paths(options: &Options) -> Result<(), InitError> {
 /// ancestor of it.
 pub(super) fn shares_path_with_masters(options: &Options) -> bool {
     let masters = options.scheduler.masters.join(",");
-    let of_masters = masters
+    let masters_path = masters
         .strip_prefix("zk://")
-        .map_or("/mesos".to_owned(), |place| {
-            crate::start::masters::place_of(place).1
+        .map_or("/mesos".to_owned(), |location| {
+            crate::start::masters::place_of(location).1
         });
-    let own = options.scheduler.zookeeper.as_deref().and_then(|url| {
+    let scheduler_path = options.scheduler.zookeeper.as_deref().and_then(|url| {
         url.strip_prefix("zk://")?
             .trim_end_matches('/')
             .split_once('/')
     });
-    own.is_some_and(|(_, own)| {
-        let own = Path::new("/").join(own);
-        own.starts_with(&of_masters) || Path::new(&of_masters).starts_with(own)
+    scheduler_path.is_some_and(|(_, scheduler_path)| {
+        let scheduler_path = Path::new("/").join(scheduler_path);
+        scheduler_path.starts_with(&masters_path)
+            || Path::new(&masters_path).starts_with(scheduler_path)
     })
 }
 
@@ -129,15 +130,18 @@ fn own_address(init: &Init) -> Result<IpAddr, InitError> {
 }
 
 fn flags(init: &Init) -> Vec<Override> {
-    let named = [
+    let dedicated_flags = [
         ("scheduler.masters", "--masters", &init.masters),
         ("scheduler.zookeeper", "--zookeeper", &init.zookeeper),
         ("backup.store", "--store", &init.store),
     ];
-    let named = named.into_iter().filter_map(|(option, flag, value)| {
-        Some(option_override(option, flag, json!(value.as_ref()?)))
-    });
-    named
+    let dedicated_flags =
+        dedicated_flags
+            .into_iter()
+            .filter_map(|(option, flag, value)| {
+                Some(option_override(option, flag, json!(value.as_ref()?)))
+            });
+    dedicated_flags
         .chain(init.set.iter().map(|text| parse_set(text)))
         .collect()
 }
@@ -156,7 +160,7 @@ fn defaults(
     };
     let has_standby = init.schedulers.len() > 1;
     let is_small = init.store.is_none() && init.zookeeper.is_none() && !has_standby;
-    let mut all = example(
+    let mut overrides = example(
         if is_small {
             SMALL_EXAMPLE
         } else {
@@ -164,9 +168,9 @@ fn defaults(
         },
         directory,
     );
-    all.extend(addresses(address, 8080, Some(8081)));
+    overrides.extend(addresses(address, 8080, Some(8081)));
     if is_small {
-        return Ok(all);
+        return Ok(overrides);
     }
 
     if init.store.is_none() {
@@ -178,7 +182,7 @@ fn defaults(
     }
     let servers = masters
         .strip_prefix("zk://")
-        .and_then(|place| place.split('/').next());
+        .and_then(|location| location.split('/').next());
     let zookeeper = init
         .zookeeper
         .clone()
@@ -189,24 +193,24 @@ fn defaults(
                 .to_owned(),
         )
     })?;
-    all.push(option_override(
+    overrides.push(option_override(
         "scheduler.zookeeper",
         "--masters",
         json!(zookeeper),
     ));
-    all.push(option_override(
+    overrides.push(option_override(
         "scheduler.standby",
         "--schedulers",
         json!(has_standby),
     ));
-    Ok(all)
+    Ok(overrides)
 }
 
 /// Returns the options of an example file, with the paths below `/etc/etcd-mesos/` moved to
 /// `directory`.
 fn example(text: &str, directory: &Path) -> Vec<Override> {
     let example: Value = serde_json::from_str(text).unwrap_or_default();
-    let mut all = Vec::new();
+    let mut overrides = Vec::new();
     for (section, options) in example.as_object().into_iter().flatten() {
         for (key, value) in options.as_object().into_iter().flatten() {
             let name = value
@@ -214,16 +218,16 @@ fn example(text: &str, directory: &Path) -> Vec<Override> {
                 .and_then(|path| path.strip_prefix(EXAMPLE_DIRECTORY));
             let value =
                 name.map_or_else(|| value.clone(), |name| json!(directory.join(name)));
-            all.push(option_override(&format!("{section}.{key}"), "init", value));
+            overrides.push(option_override(&format!("{section}.{key}"), "init", value));
         }
     }
-    all
+    overrides
 }
 
-fn addresses(ip: IpAddr, api_port: u16, programs_port: Option<u16>) -> Vec<Override> {
+fn addresses(ip: IpAddr, api_port: u16, binaries_port: Option<u16>) -> Vec<Override> {
     let ports = [
         ("scheduler.listen", Some(api_port)),
-        ("scheduler.programs_listen", programs_port),
+        ("scheduler.programs_listen", binaries_port),
     ];
     let address = |port| json!(SocketAddr::new(ip, port));
     ports

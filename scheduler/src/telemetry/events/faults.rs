@@ -14,8 +14,8 @@ use crate::state::published::Published;
 pub(crate) struct Faults(BTreeSet<(Option<SlotName>, Code)>);
 
 impl Faults {
-    pub(crate) fn update(&mut self, now: &Published) -> Vec<NewEvent> {
-        self.update_with(&now.status.conditions, now)
+    pub(crate) fn update(&mut self, published: &Published) -> Vec<NewEvent> {
+        self.update_with(&published.status.conditions, published)
     }
 
     /// Returns an event for each fault in `conditions` that has begun or ended since the last call.
@@ -23,16 +23,16 @@ impl Faults {
     pub(crate) fn update_with(
         &mut self,
         conditions: &[Condition],
-        now: &Published,
+        published: &Published,
     ) -> Vec<NewEvent> {
         let key = |fault: &Condition| (fault.pod(), fault.code);
         let faults = conditions.iter().filter(|condition| condition.is_fault());
         let mut events = Vec::new();
         self.0.retain(|&(pod, code)| {
-            let holds = faults.clone().any(|fault| key(fault) == (pod, code))
-                || !has_recovered(pod, now)
+            let is_ongoing = faults.clone().any(|fault| key(fault) == (pod, code))
+                || !has_recovered(pod, published)
                 || code == Code::VolumeUnread && is_being_saved(pod, conditions);
-            if !holds {
+            if !is_ongoing {
                 events.push(NewEvent {
                     pod,
                     ..NewEvent::of_service(What::FaultEnded {
@@ -40,9 +40,9 @@ impl Faults {
                     })
                 });
             }
-            holds
+            is_ongoing
         });
-        for fault in faults.filter(|fault| !is_symptom(fault, now)) {
+        for fault in faults.filter(|fault| !is_symptom(fault, published)) {
             if self.0.insert(key(fault)) {
                 let what = What::FaultBegan {
                     code: fault.code.to_string(),
@@ -61,12 +61,16 @@ impl Faults {
 /// Whether the pod, or the service for `None`, is healthy again or no longer exists. A fault ends
 /// only then, because its condition also disappears while another condition explains it, or while
 /// its pod is relaunched.
-fn has_recovered(pod: Option<SlotName>, now: &Published) -> bool {
+fn has_recovered(pod: Option<SlotName>, published: &Published) -> bool {
     match pod {
         Some(pod) => {
-            now.status.health.healthy.contains(&pod) || !now.state.slots().has(pod)
+            published.status.health.healthy.contains(&pod)
+                || !published.state.slots().has(pod)
         }
-        None => !now.status.health.healthy.is_empty() || !now.state.cluster().is_formed(),
+        None => {
+            !published.status.health.healthy.is_empty()
+                || !published.state.cluster().is_formed()
+        }
     }
 }
 
@@ -74,13 +78,15 @@ fn has_recovered(pod: Option<SlotName>, now: &Published) -> bool {
 /// condition `VolumeUnread`, but the fault continues, because the data is in no backup until the
 /// save has finished.
 fn is_being_saved(pod: Option<SlotName>, conditions: &[Condition]) -> bool {
-    let mut of_pod = conditions.iter().filter(|condition| condition.pod() == pod);
-    of_pod.any(|condition| condition.code == Code::SavingReplacedData)
+    let mut pod_conditions = conditions.iter().filter(|condition| condition.pod() == pod);
+    pod_conditions.any(|condition| condition.code == Code::SavingReplacedData)
 }
 
-fn is_symptom(fault: &Condition, now: &Published) -> bool {
+/// Whether the fault only says that a pod is degraded, and another fault of that pod explains why.
+fn is_symptom(fault: &Condition, published: &Published) -> bool {
     let has_cause = |pod| {
-        now.status
+        published
+            .status
             .faults_of(pod)
             .any(|cause| cause.code != Code::Degraded)
     };

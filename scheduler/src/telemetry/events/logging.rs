@@ -19,8 +19,8 @@ pub(super) fn log_event(event: &Event) {
 /// otherwise be missing from the log.
 pub(super) fn log_paused_plans(before: &[Condition], after: &[Condition]) {
     for condition in after {
-        let is_same = |known: &Condition| {
-            known.code == condition.code && known.subject == condition.subject
+        let is_same = |earlier: &Condition| {
+            earlier.code == condition.code && earlier.subject == condition.subject
         };
         if let Subject::Plan(plan) = &condition.subject
             && condition.needs_operator()

@@ -38,19 +38,23 @@ impl Requests {
 
     /// Sets `follows` in the events of one planner pass to the request that caused each, and
     /// forgets the requests that are complete.
-    pub(super) fn assign(&mut self, events: &mut [NewEvent], after: &Published) {
+    pub(super) fn assign(&mut self, events: &mut [NewEvent], published: &Published) {
         for event in events {
-            event.follows = self.request_of_event(event, after);
+            event.follows = self.request_of_event(event, published);
         }
-        self.of_pods.retain(|pod, _| !is_pod_idle(*pod, after));
+        self.of_pods.retain(|pod, _| !is_pod_idle(*pod, published));
         let pods = &self.of_pods;
         let is_open = |request: &u64| {
-            pods.values().any(|it| it == request) || has_requested_work(after)
+            pods.values().any(|it| it == request) || has_requested_work(published)
         };
         self.of_service = self.of_service.filter(is_open);
     }
 
-    fn request_of_event(&mut self, event: &NewEvent, after: &Published) -> Option<u64> {
+    fn request_of_event(
+        &mut self,
+        event: &NewEvent,
+        published: &Published,
+    ) -> Option<u64> {
         match (&event.what, event.pod) {
             (What::CertificateExpires { .. } | What::FaultBegan { .. }, _) => None,
             (What::WaitingChanged { code: Some(code) }, _)
@@ -60,7 +64,7 @@ impl Requests {
             }
             (What::WaitingChanged { code }, pod)
                 if pod.is_none_or(|pod| {
-                    code.is_some() && after.status.faults_of(pod).next().is_none()
+                    code.is_some() && published.status.faults_of(pod).next().is_none()
                 }) =>
             {
                 pod.and_then(|pod| self.request_of_pod(pod))
@@ -77,17 +81,17 @@ impl Requests {
                 Some(request)
             }
             (what, Some(pod)) => {
-                let is_fine = after.status.health.healthy.contains(&pod)
+                let is_healthy = published.status.health.healthy.contains(&pod)
                     || matches!(what, What::Defragmented { .. });
-                self.request_of_pod_or_service(pod, is_fine)
+                self.request_of_pod_or_service(pod, is_healthy)
             }
             // A leader transfers its leadership before a requested stop. If the old leader is down
             // without a request, the leader change belongs to no request.
             (What::LeaderMoved { from, .. }, None) => {
                 let name = from.as_deref()?.trim_end_matches("-leaving");
                 let pod = name.parse().ok()?;
-                let is_fine = after.status.health.healthy.contains(&pod);
-                self.request_of_pod_or_service(pod, is_fine)
+                let is_healthy = published.status.health.healthy.contains(&pod);
+                self.request_of_pod_or_service(pod, is_healthy)
             }
             (What::UsersSwitched { .. } | What::ClusterForming { .. }, None)
             | (What::ClusterFormed { .. }, None) => self.of_service,
@@ -95,10 +99,10 @@ impl Requests {
         }
     }
 
-    fn request_of_pod_or_service(&self, pod: SlotName, is_fine: bool) -> Option<u64> {
+    fn request_of_pod_or_service(&self, pod: SlotName, is_healthy: bool) -> Option<u64> {
         match self.request_of_pod(pod) {
             Some(request) => Some(request),
-            None if is_fine => self.of_service,
+            None if is_healthy => self.of_service,
             None => None,
         }
     }
@@ -110,42 +114,47 @@ impl Requests {
 
 /// Whether a plan, a replacement or a defragmentation is in progress. The recovery plan does not
 /// count, so that a pod's automatic recovery keeps no request open.
-pub(crate) fn has_requested_work(now: &Published) -> bool {
-    let mut plans = now.status.plans.iter();
+pub(crate) fn has_requested_work(published: &Published) -> bool {
+    let mut plans = published.status.plans.iter();
     plans.any(|plan| plan.is_active() && plan.name != PlanName::Recovery.as_str())
-        || now.state.slots().values().any(Slot::is_to_be_replaced)
-        || now
+        || published
+            .state
+            .slots()
+            .values()
+            .any(Slot::is_to_be_replaced)
+        || published
             .pods()
             .iter()
-            .any(|pod| is_being_defragmented(*pod, now))
+            .any(|pod| is_being_defragmented(*pod, published))
 }
 
-fn is_pod_idle(pod: SlotName, now: &Published) -> bool {
-    let slots = now.state.slots();
+fn is_pod_idle(pod: SlotName, published: &Published) -> bool {
+    let slots = published.state.slots();
     let is_done = slots.get(pod).is_none_or(|slot| {
-        let stops = slot.running().is_some_and(|it| it.stop_asked.is_some());
-        let is_asked = slot.restart().is_some() || slot.paused().is_some();
-        now.status.health.healthy.contains(&pod)
-            && !stops
-            && !is_asked
+        let is_stopping = slot.running().is_some_and(|it| it.stop_asked.is_some());
+        let has_restart_or_pause = slot.restart().is_some() || slot.paused().is_some();
+        published.status.health.healthy.contains(&pod)
+            && !is_stopping
+            && !has_restart_or_pause
             && !slot.is_to_be_replaced()
     });
     is_done
         && !slots.has(pod.leaving())
-        && !now.facts.waiting.contains_key(&pod)
-        && !is_being_defragmented(pod, now)
+        && !published.facts.waiting.contains_key(&pod)
+        && !is_being_defragmented(pod, published)
 }
 
 /// Whether the pod is waiting for its defragmentation, or for the measurement of its database size
 /// afterwards.
-fn is_being_defragmented(pod: SlotName, now: &Published) -> bool {
-    let maintenance = now.state.maintenance();
+fn is_being_defragmented(pod: SlotName, published: &Published) -> bool {
+    let maintenance = published.state.maintenance();
     let mut steps = maintenance.round.iter().flat_map(|round| &round.steps);
     steps.any(|(index, step)| {
         *index == pod
             && match step.stage {
                 Stage::Done { at, size_after, .. } => {
-                    size_after.is_none() && now.at < at.plus(SIZE_MEASUREMENT_TIMEOUT)
+                    size_after.is_none()
+                        && published.at < at.plus(SIZE_MEASUREMENT_TIMEOUT)
                 }
                 _ => maintenance.open().is_some(),
             }

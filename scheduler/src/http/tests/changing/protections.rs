@@ -35,8 +35,9 @@ fn refused_options(answer: &Answer) -> Vec<String> {
 #[tokio::test]
 async fn a_replacement_that_omits_a_protection_is_refused() {
     let directory = tempfile::tempdir().unwrap();
-    let all = etcd_config::merged(access_control(), &backup_options(&directory));
-    let service = service_with(&all).await;
+    let all_protections =
+        etcd_config::merged(access_control(), &backup_options(&directory));
+    let service = service_with(&all_protections).await;
     let target_id = || service.model.lock().unwrap().target_id.clone();
     let before = target_id();
     for query in ["?replace=true&dry_run=true", "?replace=true"] {
@@ -46,14 +47,14 @@ async fn a_replacement_that_omits_a_protection_is_refused() {
 
         // `backup.credentials` must be named even when the store is cleared, because the
         // credentials may also hold the encryption key for the backups in the state directory.
-        let partly = json!({"etcd": {"tls_enabled": true, "client_cert_auth": false}, "backup": {"store": ""}});
-        let answer = service.put(query, None, &partly).await;
+        let partly_explicit = json!({"etcd": {"tls_enabled": true, "client_cert_auth": false}, "backup": {"store": ""}});
+        let answer = service.put(query, None, &partly_explicit).await;
         assert_eq!(refused_options(&answer), ["backup.credentials"]);
     }
     assert_eq!(target_id(), before);
 
-    let named = json!({"etcd": {"tls_enabled": false}, "backup": {"store": "", "credentials": null}});
-    let answer = service.put("?replace=true", None, &named).await;
+    let all_explicit = json!({"etcd": {"tls_enabled": false}, "backup": {"store": "", "credentials": null}});
+    let answer = service.put("?replace=true", None, &all_explicit).await;
     assert_eq!(answer.status, 200, "{}", answer.body);
     assert_eq!(answer.json()["changes"].as_array().unwrap().len(), 5);
 }

@@ -16,13 +16,13 @@ async fn service_with_secrets() -> (Changing, String) {
         stored.options = etcd_config::merged(stored.options.clone(), &key);
     })
     .without_tasks();
-    let before = service.model.lock().unwrap().target_id.0.clone();
+    let previous_target_id = service.model.lock().unwrap().target_id.0.clone();
     let url = format!("https://backups/etcd.db?signature={SIGNATURE}");
     let answer = service
         .put("", None, &json!({"backup": {"restore_from": url}}))
         .await;
     assert_eq!(answer.json()["changes"][0]["to"], url, "{}", answer.body);
-    (service, before)
+    (service, previous_target_id)
 }
 
 async fn read_as(service: &Changing, token: &str, path: &str) -> String {
@@ -37,12 +37,12 @@ async fn read_as(service: &Changing, token: &str, path: &str) -> String {
 
 #[tokio::test]
 async fn no_route_shows_a_reader_the_value() {
-    let (service, before) = service_with_secrets().await;
-    let with_values = [
+    let (service, previous_target_id) = service_with_secrets().await;
+    let paths_with_values = [
         format!("{TARGET}/options"),
-        format!("/v1/configurations/{before}/diff/target"),
+        format!("/v1/configurations/{previous_target_id}/diff/target"),
     ];
-    for path in &with_values {
+    for path in &paths_with_values {
         assert!(read_as(&service, WRITE, path).await.contains(SIGNATURE));
         assert!(read_as(&service, READ, path).await.contains(HIDDEN));
     }
@@ -59,7 +59,7 @@ async fn no_route_shows_a_reader_the_value() {
                 && !is_endless
         });
     let paths = routes.map(|route| route.path.to_owned());
-    for path in paths.chain(with_values) {
+    for path in paths.chain(paths_with_values) {
         let body = read_as(&service, READ, &path).await;
         assert!(!body.contains(SIGNATURE), "{path}: {body}");
     }
@@ -69,8 +69,8 @@ async fn no_route_shows_a_reader_the_value() {
 async fn what_a_reader_gets_cannot_be_stored() {
     let (service, _) = service_with_secrets().await;
     let before = service.model.lock().unwrap().target_id.clone();
-    let shown = read_as(&service, READ, &format!("{TARGET}/options")).await;
-    let given = &serde_json::from_str::<Value>(&shown).unwrap()["given"];
+    let redacted = read_as(&service, READ, &format!("{TARGET}/options")).await;
+    let given = &serde_json::from_str::<Value>(&redacted).unwrap()["given"];
     for query in ["", "?replace=true"] {
         let answer = service.put(query, None, given).await;
         assert_eq!(answer.status, 400);

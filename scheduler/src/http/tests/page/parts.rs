@@ -66,12 +66,12 @@ async fn a_cause_is_shown_once() {
 }
 
 async fn overview_after_a_pass(model: &etcd_planner::Model) -> String {
-    let turn = etcd_planner::Turn {
+    let pass_context = etcd_planner::Turn {
         now: samples::NOW,
         entropy: Default::default(),
         identify_initial_members: crate::simulation::world::identify,
     };
-    let decision = etcd_planner::plan(model, &turn);
+    let decision = etcd_planner::plan(model, &pass_context);
     let published =
         samples::published_with(model, decision.waiting, decision.service_waiting);
     let page = writer(&Service::showing(published))
@@ -143,18 +143,18 @@ async fn the_footer_has_the_release() {
 fn log_restart_request(service: &Service, pod: u16, events: usize) -> u64 {
     let log = &service.state.events;
     let request = format!("restart etcd-{pod}");
-    let of_pod = |what, follows| NewEvent {
+    let pod_event = |what, follows| NewEvent {
         pod: Some(SlotName::of(pod)),
         follows,
         ..NewEvent::of_service(what)
     };
     let taken = true;
-    let asked = of_pod(What::OperatorRequest { request, taken }, None);
-    log.add(vec![asked], samples::NOW);
+    let request_event = pod_event(What::OperatorRequest { request, taken }, None);
+    log.add(vec![request_event], samples::NOW);
     let sequence = log.after(None, 1).newest;
     let stops = (0..events).map(|number| {
         let task_id = number.to_string();
-        of_pod(What::StopAsked { task_id }, sequence)
+        pod_event(What::StopAsked { task_id }, sequence)
     });
     log.add(stops.collect(), samples::NOW);
     sequence.unwrap()
@@ -221,7 +221,7 @@ async fn all_mistakes_are_beside_their_fields() {
         let label = format!("<label for=\"{name}\"");
         between(&answer.body, &label, "<label")
     };
-    for (name, value, why) in [
+    for (name, value, expected_text) in [
         ("node.mem", "much", "a whole number of MB"),
         ("etcd.quota", "1", "from 16 to"),
         ("etcd.election_timeout", "300", "heartbeat_interval"),
@@ -229,7 +229,7 @@ async fn all_mistakes_are_beside_their_fields() {
         let option = option(name);
         assert!(option.contains(&format!("value=\"{value}\"")), "{option}");
         let mistake = between(option, "class=\"mistake\"", "</p>");
-        assert!(mistake.contains(why), "{mistake}");
+        assert!(mistake.contains(expected_text), "{mistake}");
         assert!(!mistake.contains("Field:") && !mistake.contains("(request)"));
     }
     assert_eq!(answer.body.matches("aria-invalid").count(), 3);
@@ -241,15 +241,22 @@ async fn what_cannot_be_changed_says_why() {
     let service = healthy();
     store_options_change(&service);
     let body = writer(&service).get("/page/options").await.body + "<label";
-    for (name, why) in [
+    for (name, expected_text) in [
         ("service.name", Some("Install a second service")),
         ("service.role", Some("only when it starts")),
         ("backup.credentials", Some("value=\"&lt;hidden&gt;\"")),
         ("node.mem", None),
     ] {
         let option = between(&body, &format!("<label for=\"{name}\""), "<label");
-        assert_eq!(option.contains(" disabled"), why.is_some(), "{option}");
-        assert!(option.contains(why.unwrap_or_default()), "{option}");
+        assert_eq!(
+            option.contains(" disabled"),
+            expected_text.is_some(),
+            "{option}"
+        );
+        assert!(
+            option.contains(expected_text.unwrap_or_default()),
+            "{option}"
+        );
     }
     let body = reader(&service).get("/page/options").await.body;
     assert!(body.contains("<fieldset disabled>"), "{body}");

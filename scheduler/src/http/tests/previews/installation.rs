@@ -61,8 +61,8 @@ fn build_package(root: &Path) -> Package {
         }
     }
     let archives = VERSIONS.map(|version| format!("etcd-v{version}-linux-amd64.tar.gz"));
-    let programs = ["etcd-scheduler", "etcd-executor", "dcos-etcd"].map(str::to_owned);
-    for name in programs.iter().chain(&archives) {
+    let binaries = ["etcd-scheduler", "etcd-executor", "dcos-etcd"].map(str::to_owned);
+    for name in binaries.iter().chain(&archives) {
         write_executable(&root.join(name), name).unwrap();
     }
     let parts = release::Parts {
@@ -94,8 +94,9 @@ impl Installation {
         };
         let mut document = installation.document(options);
         if platform == Platform::Mesos {
-            let open = json!({"etcd": {"tls_enabled": false, "client_cert_auth": false}});
-            document = etcd_config::merged(open, &document);
+            let unprotected =
+                json!({"etcd": {"tls_enabled": false, "client_cert_auth": false}});
+            document = etcd_config::merged(unprotected, &document);
         }
         fs::write(installation.options_file(), document.to_string()).unwrap();
         if platform == Platform::Dcos {
@@ -201,7 +202,7 @@ impl Installation {
     }
 
     async fn ask(&mut self, method: &str, path: &str, body: String) -> Answer {
-        let (world, (sender, mut orders)) = (&mut self.world, Orders::channel());
+        let (world, (sender, mut commands)) = (&mut self.world, Orders::channel());
         self.service.state.commands = sender;
         let published = Published::of(&world.model, Default::default(), world.now);
         let (agents, totals) = world.agents_with_totals();
@@ -209,7 +210,7 @@ impl Installation {
         self.service.state.agent_list.set_latest(list);
         self.service.publisher.send_replace(Arc::new(published));
         let event_loop = async {
-            while let Some(order) = orders.recv().await {
+            while let Some(order) = commands.recv().await {
                 let (event, _) = order
                     .command
                     .validate(&world.model, "alice".into())
