@@ -25,8 +25,8 @@ pub trait Cluster: Send + Sync {
     /// Returns the latest known state of the cluster. This must not block.
     fn view(&self) -> Arc<ClusterView>;
 
-    /// Waits until [`Self::view`] returns a different value than `seen`.
-    fn changed<'a>(&'a self, seen: &'a Arc<ClusterView>) -> BoxFuture<'a, ()>;
+    /// Waits until [`Self::view`] returns a different value than `last_view`.
+    fn changed<'a>(&'a self, last_view: &'a Arc<ClusterView>) -> BoxFuture<'a, ()>;
 
     /// Waits, for a few seconds at most, until every member has been probed. Before that, the view
     /// may omit a healthy member only because it has not been probed yet.

@@ -9,11 +9,14 @@ use etcd_config::{BackupOptions, GivenOptions, KeepCounts, Schedule};
 /// The directory of the default backup store, within the scheduler's state directory.
 pub(crate) const DEFAULT_STORE_DIRECTORY: &str = "backups";
 
+/// The `backup.*` options, with the values that are derived from them.
 #[derive(Clone)]
 pub(crate) struct Config {
     pub(crate) options: BackupOptions,
+    /// The URL of the current backup store.
     pub(crate) url: String,
     pub(crate) is_own_disk: bool,
+    /// The path or URL of the secret in `backup.credentials`.
     pub(crate) credentials: Option<String>,
     pub(crate) schedule: Option<Schedule>,
     pub(crate) keep: Keep,

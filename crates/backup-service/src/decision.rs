@@ -42,6 +42,7 @@ pub(crate) struct Requests {
     pub(crate) in_use: InUse,
 }
 
+/// What the schedule and the continuous backup contribute to the decision to take a full backup.
 #[derive(Clone, Default)]
 pub(crate) struct TakeRequests {
     /// When the next scheduled backup is due, in milliseconds since 1970.
@@ -151,6 +152,7 @@ pub(crate) enum BackupTrigger {
     ForContinuous(FullBackupReason),
 }
 
+/// The work that [`decide`] has chosen.
 #[derive(Default)]
 pub(crate) struct Decision {
     pub(crate) take: Option<BackupTrigger>,
@@ -527,7 +529,7 @@ fn permits(expired: Vec<Manifest>, pins: &Pins, in_use: &InUse) -> Vec<BackupPer
 
 fn segment_permits(catalog: &Catalog, pins: &Pins, in_use: &InUse) -> Vec<SegmentPermit> {
     let mut permits = Vec::new();
-    for (timeline, until) in catalog.expired_segments() {
+    for (timeline, last_expired_revision) in catalog.expired_segments() {
         let stored = catalog
             .listing()
             .segments
@@ -537,7 +539,7 @@ fn segment_permits(catalog: &Catalog, pins: &Pins, in_use: &InUse) -> Vec<Segmen
         let permit = SegmentPermit {
             timeline: timeline.clone(),
             segments: stored
-                .filter(|segment| segment.last <= until)
+                .filter(|segment| segment.last <= last_expired_revision)
                 .copied()
                 .collect(),
         };

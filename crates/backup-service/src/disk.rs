@@ -133,10 +133,10 @@ mod tests {
     fn the_disk_limit_applies_only_to_the_state_directory() {
         let [state, elsewhere] = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let disk = Disk::new(state.path().to_owned(), Some(130 << 20));
-        let own = state.path().join("backups");
-        disk.check_space(&own, 2 << 20).unwrap();
-        std::fs::write(own.join("archive"), vec![7; 100_000]).unwrap();
-        let error = disk.check_space(&own, 2 << 20).unwrap_err();
+        let default_store = state.path().join("backups");
+        disk.check_space(&default_store, 2 << 20).unwrap();
+        std::fs::write(default_store.join("archive"), vec![7; 100_000]).unwrap();
+        let error = disk.check_space(&default_store, 2 << 20).unwrap_err();
         assert!(
             matches!(
                 error,

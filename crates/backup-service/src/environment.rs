@@ -157,7 +157,7 @@ impl Environment {
     /// `None` if no member responds.
     pub(crate) async fn current_revision(&self) -> Option<i64> {
         let view = self.view();
-        let asked = view.members.running_urls.iter().map(async |url| {
+        let revision_requests = view.members.running_urls.iter().map(async |url| {
             let member = self
                 .cluster
                 .connect(url, RequestLimits::Default)
@@ -165,18 +165,19 @@ impl Environment {
                 .ok()?;
             Some(member.status().await.ok()?.revision)
         });
-        join_all(asked).await.into_iter().max()?
+        join_all(revision_requests).await.into_iter().max()?
     }
 
     /// Returns the root job for a command that an operator gave at the wall-clock time
-    /// `asked_at_ms`. A time in the future is treated as if it were equally far in the past.
-    pub(crate) fn operator_request(&self, asked_at_ms: u64) -> Job {
-        let age_ms = self.now_ms().abs_diff(asked_at_ms);
+    /// `requested_at_ms`. A time in the future is treated as if it were equally far in the past.
+    pub(crate) fn operator_request(&self, requested_at_ms: u64) -> Job {
+        let age_ms = self.now_ms().abs_diff(requested_at_ms);
         Job::root(Initiator::Operator(
             self.host.monotonic_ms().saturating_sub(age_ms),
         ))
     }
 
+    /// Adds an event to the event log, with `why` as its cause.
     pub(crate) fn announce(&self, what: What, why: Option<String>) {
         self.host.announce(BackupEvent {
             what,

@@ -91,15 +91,15 @@ impl BackupFacts {
 
     fn lag_warning(&self) -> Option<Warning> {
         let lag = self.catalog.excessive_lag(self.recording_for?)?;
-        let due = self
+        let backup_reason = self
             .auth
             .and_then(|auth| self.catalog.full_backup_due(auth));
-        let why = match (&self.recorder, due) {
+        let why = match (&self.recorder, backup_reason) {
             (RecorderStatus::Blocked(why) | RecorderStatus::Stopped(Some(why)), _) => {
                 why.clone()
             }
-            (_, Some(due)) => {
-                let (_, reason) = describe_due(due);
+            (_, Some(backup_reason)) => {
+                let (_, reason) = describe_due(backup_reason);
                 format!("it waits for a full backup, because {reason}")
             }
             _ => "it waits for the watch or the store".to_owned(),

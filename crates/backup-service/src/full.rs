@@ -22,6 +22,7 @@ use crate::repository::Repository;
 use crate::retention::Retention;
 use crate::verification::Verifier;
 
+/// The worker that takes and imports full backups, one at a time.
 pub(crate) struct FullBackups {
     env: Arc<Environment>,
     repository: Arc<Repository>,

@@ -34,12 +34,18 @@ pub enum JobKind {
     PrefixRestore,
     Listing,
     Retention,
+    /// Writing and removing pin files.
     Pins,
+    /// Copying the backups from the sandbox of an earlier scheduler.
     Fetch,
     SegmentUpload,
+    /// Filling a gap in the continuous backup from a full backup.
     Backfill,
+    /// Listing the recovery points, or reading the Raft position of one.
     NewestBackup,
+    /// Copying the scheduler's CAs and options to the backup store.
     StateCopy,
+    /// Comparing the members' data by hashing their snapshots.
     Comparison,
 }
 
@@ -182,9 +188,9 @@ impl Job {
         }
     }
 
-    /// Awaits `end` with this job's deadline suspended. Use this to wait for something that has its
+    /// Awaits `future` with this job's deadline suspended. Use this to wait for something that has its
     /// own time limit, such as another job.
-    pub(crate) async fn wait_for<F: Future>(&self, end: F) -> F::Output {
+    pub(crate) async fn wait_for<F: Future>(&self, future: F) -> F::Output {
         struct Wait<'a>(&'a Job);
 
         impl Drop for Wait<'_> {
@@ -195,19 +201,19 @@ impl Job {
 
         self.record_activity(|activity| activity.waits += 1);
         let _wait = Wait(self);
-        end.await
+        future.await
     }
 
-    /// Runs `part` of the job, and stops it with an error as soon as the job is cancelled or
+    /// Runs `work` of the job, and stops it with an error as soon as the job is cancelled or
     /// abandoned, so that the caller can clean up.
     pub(crate) async fn interruptible<T>(
         &self,
-        part: impl Future<Output = Result<T, BackupError>>,
+        work: impl Future<Output = Result<T, BackupError>>,
     ) -> Result<T, BackupError> {
         tokio::select! {
             biased;
             error = self.interruption() => Err(error),
-            result = part => result,
+            result = work => result,
         }
     }
 

@@ -34,11 +34,12 @@ const BUFFERED_CHUNKS: usize = 8;
 pub fn spawn_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, KeyspaceError> + Send + 'static,
 ) -> impl Future<Output = Result<T, KeyspaceError>> {
-    let (sender, ended) = oneshot::channel();
-    let begun = std::thread::Builder::new().spawn(move || drop(sender.send(work())));
+    let (sender, receiver) = oneshot::channel();
+    let spawn_result =
+        std::thread::Builder::new().spawn(move || drop(sender.send(work())));
     async {
-        begun?;
-        ended.await.unwrap_or(Err(BackupError::Crashed.into()))
+        spawn_result?;
+        receiver.await.unwrap_or(Err(BackupError::Crashed.into()))
     }
 }
 
@@ -88,10 +89,10 @@ impl KeyReader {
     /// because a range request over many keys would exhaust that member's memory.
     pub(crate) async fn read_current_keys(
         &self,
-        wanted: &ReadFilter,
+        filter: &ReadFilter,
         job: &Job,
     ) -> Result<(Database, MemberEndpoint), KeyspaceError> {
-        self.keys_from(None, wanted, job).await
+        self.keys_from(None, filter, job).await
     }
 
     /// Reads the current keys from a snapshot of the member in `pod`, or of the most suitable
@@ -99,7 +100,7 @@ impl KeyReader {
     pub(crate) async fn keys_from(
         &self,
         pod: Option<SlotName>,
-        wanted: &ReadFilter,
+        filter: &ReadFilter,
         job: &Job,
     ) -> Result<(Database, MemberEndpoint), KeyspaceError> {
         let _guard = self.acquire_read_lock(job).await;
@@ -113,7 +114,7 @@ impl KeyReader {
             is_archive: false,
             pieces: snapshot.pieces.map_ok(Bytes::from).err_into().boxed(),
         };
-        Ok((self.read_keys(stream, wanted, job).await?, snapshot.source))
+        Ok((self.read_keys(stream, filter, job).await?, snapshot.source))
     }
 
     pub(crate) async fn acquire_read_lock(
@@ -129,30 +130,30 @@ impl KeyReader {
     pub(crate) async fn read_keys(
         &self,
         mut stream: DatabaseStream<'_>,
-        wanted: &ReadFilter,
+        filter: &ReadFilter,
         job: &Job,
     ) -> Result<Database, KeyspaceError> {
         // The parser need not verify a checksum: both archive and snapshot streams do that at their
         // end.
-        let (sender, reading) = spawn_parser(
+        let (sender, parser) = spawn_parser(
             stream.name.clone(),
             stream.is_archive,
-            wanted.clone(),
+            filter.clone(),
             self.env.disk.scratch.clone(),
         );
         let mut received = 0;
-        while let Some(piece) = stream.pieces.try_next().await? {
+        while let Some(chunk) = stream.pieces.try_next().await? {
             job.progress();
-            received += piece.len() as u64;
+            received += chunk.len() as u64;
             let percent = (received * 100 / stream.bytes.max(1)).min(100);
             job.set_step(format!("reading {}: {percent} %", stream.name));
-            if sender.send(piece).await.is_err() && !stream.is_archive {
+            if sender.send(chunk).await.is_err() && !stream.is_archive {
                 // The parser has stopped early. Awaiting it below returns the reason.
                 break;
             }
         }
         drop(sender);
-        let database = reading.await?;
+        let database = parser.await?;
         job.set_step("sorting the keys");
         Ok(database)
     }
@@ -163,23 +164,23 @@ impl KeyReader {
 pub(crate) fn spawn_parser(
     name: String,
     is_archive: bool,
-    mut wanted: ReadFilter,
+    mut filter: ReadFilter,
     scratch: Scratch,
 ) -> (
     mpsc::Sender<Bytes>,
     impl Future<Output = Result<Database, KeyspaceError>>,
 ) {
     let (sender, pieces) = mpsc::channel(BUFFERED_CHUNKS);
-    wanted.skips_checksum = true;
+    filter.skips_checksum = true;
     let parsed = spawn_thread(move || {
         let mut data = ChannelReader {
             pieces,
             piece: Bytes::new(),
         };
         let read = if is_archive {
-            Database::read(&mut Unpacked::new(data), &wanted, &scratch)
+            Database::read(&mut Unpacked::new(data), &filter, &scratch)
         } else {
-            Database::read(&mut data, &wanted, &scratch)
+            Database::read(&mut data, &filter, &scratch)
         };
         read.map_err(|error| KeyspaceError::Unreadable(name, error))
     });

@@ -22,6 +22,7 @@ const MAX_SEGMENT_LISTING_AGE: Duration = Duration::from_secs(2);
 
 const SEGMENT_LISTING_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// The worker that describes backups for the API.
 pub(crate) struct Overview {
     pub(crate) repository: Arc<Repository>,
     pub(crate) snapshots: Arc<Snapshots>,
@@ -46,12 +47,12 @@ impl Overview {
         // past.
         let due_ms = self.schedule.timetable().next_ms(&catalog);
         let next_at_ms = due_ms.map(|due_ms| due_ms.max(self.repository.env.now_ms()));
-        let later = config
+        let later_times = config
             .schedule
             .iter()
             .zip(next_at_ms)
             .flat_map(|(schedule, next)| schedule.times_after(next));
-        let later_at_ms = later.take(2).collect();
+        let later_at_ms = later_times.take(2).collect();
         let retention = self.repository.dry_run(config.keep);
         let pins = self.repository.pins().listed(&catalog);
         let in_use = self.repository.in_use();
@@ -138,7 +139,7 @@ impl Overview {
             Some((failed_id, failure)) if failed_id == backup.id => Some(failure),
             _ => None,
         };
-        let skips = skipped.iter().map(|(point, defect)| {
+        let skip_notes = skipped.iter().map(|(point, defect)| {
             format!(
                 "{point} {} newer than {}, but cannot be restored: {defect}.",
                 if point.base.is_placeholder() {
@@ -154,7 +155,7 @@ impl Overview {
             verification_failure,
             verified_moment: self.verifier.verified_moment(&backup.id),
             deletion_cost: deletion_cost.map(|cost| cost.to_string()),
-            notes: skips
+            notes: skip_notes
                 .chain(notes)
                 .chain(moved.map(|moved| format!("{moved}.")))
                 .collect(),

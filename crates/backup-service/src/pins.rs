@@ -77,8 +77,8 @@ impl Pins {
         let mut pins = Pins::default();
         for pin in files.chain(held.unwritten()) {
             if !has_ended(pin, now_ms) {
-                let of_backup = pins.by_backup.entry(pin.backup.clone()).or_default();
-                of_backup.insert(pin.clone());
+                let backup_pins = pins.by_backup.entry(pin.backup.clone()).or_default();
+                backup_pins.insert(pin.clone());
             }
         }
         pins
@@ -179,22 +179,22 @@ impl HeldPins {
         self.unwritten.contains(pin) || self.of_adoption.contains(pin)
     }
 
-    /// Adds the pins that `catalog` and `facts` require, and drops the held pins that have expired
+    /// Adds the pins that `catalog` and `inputs` require, and drops the held pins that have expired
     /// or whose files are in the store.
     ///
     /// A pin is kept even if its backup is missing from the catalog, because the store may only be
     /// unavailable for the moment.
-    pub(crate) fn update(&mut self, catalog: &Catalog, facts: &PinFacts) {
-        self.unwritten.extend(required_pins(catalog, facts));
+    pub(crate) fn update(&mut self, catalog: &Catalog, inputs: &PinFacts) {
+        self.unwritten.extend(required_pins(catalog, inputs));
         self.volume_backups
-            .extend(facts.volume_backups.iter().cloned());
-        self.update_adoption_pins(catalog, facts.adopted_at_ms);
+            .extend(inputs.volume_backups.iter().cloned());
+        self.update_adoption_pins(catalog, inputs.adopted_at_ms);
 
         let written: BTreeSet<&BackupPin> =
             own_files(catalog).map(|file| &file.pin).collect();
         let all = written.iter().copied().chain(&self.unwritten).collect();
         let obsolete: BTreeSet<BackupPin> = self
-            .obsolete(all, catalog, facts)
+            .obsolete(all, catalog, inputs)
             .into_iter()
             .cloned()
             .collect();
@@ -204,7 +204,7 @@ impl HeldPins {
         if catalog.installation().is_some() {
             self.volume_backups.retain(|id| {
                 let pin = BackupPin::new(id, PinReason::RetainedVolume, None);
-                facts.volume_backups.contains(id) || written.contains(&pin)
+                inputs.volume_backups.contains(id) || written.contains(&pin)
             });
         }
     }
@@ -214,10 +214,10 @@ impl HeldPins {
     pub(crate) fn obsolete_files(
         &self,
         catalog: &Catalog,
-        facts: &PinFacts,
+        inputs: &PinFacts,
     ) -> Vec<PinFile> {
         let written = own_files(catalog).map(|file| &file.pin).collect();
-        let obsolete = self.obsolete(written, catalog, facts);
+        let obsolete = self.obsolete(written, catalog, inputs);
         own_files(catalog)
             .filter(|file| obsolete.contains(&file.pin))
             .cloned()
@@ -230,7 +230,7 @@ impl HeldPins {
         &self,
         pins: BTreeSet<&'a BackupPin>,
         catalog: &Catalog,
-        facts: &PinFacts,
+        inputs: &PinFacts,
     ) -> BTreeSet<&'a BackupPin> {
         let mut obsolete = BTreeSet::new();
         let mut seen = BTreeSet::new();
@@ -252,7 +252,7 @@ impl HeldPins {
                 }
                 PinReason::RetainedVolume => {
                     self.volume_backups.contains(&pin.backup)
-                        && !facts.volume_backups.contains(&pin.backup)
+                        && !inputs.volume_backups.contains(&pin.backup)
                 }
                 PinReason::SafetyBackup
                 | PinReason::StateLoss
@@ -304,11 +304,11 @@ pub(crate) fn own_files(catalog: &Catalog) -> impl Iterator<Item = &PinFile> {
 
 /// Returns the pins that are currently required by retained volumes and by the warning about lost
 /// keys.
-pub(crate) fn required_pins(catalog: &Catalog, facts: &PinFacts) -> Vec<BackupPin> {
-    let volumes = facts.volume_backups.iter();
-    let of_volumes =
+pub(crate) fn required_pins(catalog: &Catalog, inputs: &PinFacts) -> Vec<BackupPin> {
+    let volumes = inputs.volume_backups.iter();
+    let volume_pins =
         volumes.map(|id| BackupPin::new(id, PinReason::RetainedVolume, None));
-    of_volumes.chain(before_key_loss(catalog)).collect()
+    volume_pins.chain(before_key_loss(catalog)).collect()
 }
 
 /// Returns pins for the recovery points that the warning about lost keys recommends for a restore.
@@ -351,14 +351,14 @@ fn pins_after_adoption(catalog: &Catalog, adopted_at_ms: u64) -> BTreeSet<Backup
     }
     let mut timelines = BTreeSet::new();
     for entry in earlier {
-        let is_of_volume = entry.kind == BackupKind::Safety
+        let is_volume_backup = entry.kind == BackupKind::Safety
             && entry.manifest.by.starts_with(RETAINED_VOLUME_PREFIX);
-        let ends_at_ms = (!is_of_volume).then_some(adopted_at_ms + TWO_WEEKS_MS);
+        let ends_at_ms = (!is_volume_backup).then_some(adopted_at_ms + TWO_WEEKS_MS);
         let mut pin = BackupPin::new(&entry.id, PinReason::StateLoss, ends_at_ms);
         // The pin on a timeline's oldest backup also protects the timeline's segments up to the
         // adoption.
         if let Some(timeline) = &entry.timeline
-            && !is_of_volume
+            && !is_volume_backup
             && timelines.insert(timeline)
         {
             let segments = listing.segments.get(timeline).into_iter().flatten();

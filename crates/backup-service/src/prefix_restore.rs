@@ -165,13 +165,13 @@ impl PrefixRestore {
     /// Records a failed prefix restore when the persisted one cannot be read. That restore may have
     /// been in progress, so operators have to be informed.
     fn record_unreadable_restore(&self, why: &str) {
-        let mut unread = PartialRestore {
+        let mut failed_restore = PartialRestore {
             state: PartialState::Failed,
             why: Some(format!("it is not known how far it came: {why}")),
             ..PartialRestore::default()
         };
-        "unknown".clone_into(&mut unread.order.backup);
-        self.set(Some(unread));
+        "unknown".clone_into(&mut failed_restore.order.backup);
+        self.set(Some(failed_restore));
     }
 
     /// Persists a prefix restore and starts it. Repeating the request of the running restore just
@@ -183,7 +183,7 @@ impl PrefixRestore {
     pub(crate) async fn begin_partial_restore(
         self: &Arc<Self>,
         order: PrefixOrder,
-        by: &str,
+        requested_by: &str,
     ) -> Result<PartialRestore, KeyspaceError> {
         let _guard = self.request_lock.lock().await;
         match self.partial_restore().ok().filter(is_running) {
@@ -193,14 +193,14 @@ impl PrefixRestore {
         }
         let restore = PartialRestore {
             order,
-            by: by.to_string(),
+            by: requested_by.to_string(),
             begun_at_ms: self.env.now_ms(),
             ..PartialRestore::default()
         };
         self.save(&restore).await?;
         self.announce_request(
             format!("restore a prefix of {}", restore.order.backup),
-            by,
+            requested_by,
         );
         self.spawn_restore(restore.clone());
         Ok(restore)
@@ -213,14 +213,15 @@ impl PrefixRestore {
     /// Fails if there has been no prefix restore.
     pub(crate) async fn stop_partial_restore(
         &self,
-        by: &str,
+        requested_by: &str,
     ) -> Result<PartialRestore, KeyspaceError> {
         let _guard = self.request_lock.lock().await;
         let mut restore = self.partial_restore()?;
         match restore.state {
             PartialState::Complete | PartialState::Stopped => return Ok(restore),
             PartialState::Running => {
-                self.env.state().restore.prefix_stopped_by = Some(by.to_owned());
+                self.env.state().restore.prefix_stopped_by =
+                    Some(requested_by.to_owned());
                 self.is_stopped.send_replace(true);
             }
             PartialState::Failed => {
@@ -229,21 +230,21 @@ impl PrefixRestore {
                 self.set(Some(restore));
             }
         }
-        self.announce_request("stop the partial restore".to_owned(), by);
+        self.announce_request("stop the partial restore".to_owned(), requested_by);
         self.env
             .wait_until(|state| !state.restore.prefix.as_ref().is_some_and(is_running))
             .await;
         self.partial_restore()
     }
 
-    fn announce_request(&self, request: String, by: &str) {
+    fn announce_request(&self, request: String, requested_by: &str) {
         self.env.host.announce(BackupEvent {
             what: What::OperatorRequest {
                 request,
                 taken: true,
             },
             why: None,
-            asked_by: Some(by.to_owned()),
+            asked_by: Some(requested_by.to_owned()),
         });
     }
 
@@ -308,11 +309,12 @@ impl PrefixRestore {
     async fn try_until_written(self: &Arc<Self>, job: Job) -> Result<(), KeyspaceError> {
         let (order, job) = (self.get().order, &job);
         let (mut backup, mut most_written) = (None, 0);
-        let hold_saved = || self.get().saved_as.map(|id| self.repository.hold(&id));
-        let mut hold = hold_saved();
+        let hold_safety_backup =
+            || self.get().saved_as.map(|id| self.repository.hold(&id));
+        let mut hold = hold_safety_backup();
         let (mut failing_since, mut failures) = (None, 0);
         loop {
-            let tried = async {
+            let attempt = async {
                 self.validate_cluster(&order)?;
                 // Read the source backup before taking the safety backup, so that no safety backup
                 // is taken in vain if the source is damaged.
@@ -322,7 +324,7 @@ impl PrefixRestore {
                 };
                 self.backup_keys.send_replace(Some(Arc::clone(backup)));
                 self.take_safety_backup(job).await?;
-                hold = hold_saved();
+                hold = hold_safety_backup();
                 let written = self.env.while_locked(self.write_back(
                     &order,
                     Arc::clone(backup),
@@ -330,7 +332,7 @@ impl PrefixRestore {
                 ));
                 written.await.map_err(BackupError::from)?
             };
-            let why = match tried.await {
+            let why = match attempt.await {
                 Err(why) if why.is_transient() => why,
                 Err(why @ KeyspaceError::OverQuota(..)) => {
                     if !self.wait_for_alarm(true, ALARM_TIMEOUT).await {
@@ -389,16 +391,23 @@ impl PrefixRestore {
         let restored = format!("{} {}", BackupKind::OF_A_PREFIX, restore.order.backup);
         let request = BackupRequest::safety(&restored, job);
         // The safety backup runs to completion even if the restore is stopped.
-        let saved = async { self.full.submit_when_idle(request).await?.result().await };
-        let saved = saved.await.map_err(KeyspaceError::NotSaved)?.manifest;
-        if saved.revision < restore.order.revision {
-            return Err(KeyspaceError::Ahead(restore.order.revision, saved.revision));
+        let safety_backup =
+            async { self.full.submit_when_idle(request).await?.result().await };
+        let safety_backup = safety_backup
+            .await
+            .map_err(KeyspaceError::NotSaved)?
+            .manifest;
+        if safety_backup.revision < restore.order.revision {
+            return Err(KeyspaceError::Ahead(
+                restore.order.revision,
+                safety_backup.revision,
+            ));
         }
         // Only this safety backup has the values that are about to be overwritten, so later safety
         // backups must not displace it.
-        self.repository.pin(pins::safety_backup(&saved));
+        self.repository.pin(pins::safety_backup(&safety_backup));
         self.env.persist().await;
-        restore.saved_as = Some(saved.id);
+        restore.saved_as = Some(safety_backup.id);
         self.save(&restore).await?;
         self.update_progress(|it| it.saved_as = restore.saved_as);
         Ok(())

@@ -103,6 +103,7 @@ pub(crate) fn statuses<'a>(
     ids.filter_map(check).collect()
 }
 
+/// Returns the status of one backup, or `None` if it may still be listed or fetched.
 fn status(
     repository: &Repository,
     catalog: &Catalog,

@@ -84,7 +84,7 @@ impl Recorder {
     /// current store and cluster, or `None` if it is disabled or the cluster is stopped.
     pub(crate) fn enabled_for(&self) -> Option<Duration> {
         let config = self.env.config();
-        let current = [config.url.clone(), self.env.cluster_id()];
+        let store_and_cluster = [config.url.clone(), self.env.cluster_id()];
         // A stopped cluster counts as disabled, because it has no writes that the backup could
         // miss.
         let is_on = config.options.continuous && !self.env.view().is_stopped;
@@ -93,8 +93,9 @@ impl Recorder {
             *since = None;
             return None;
         }
-        since.take_if(|(_, recorded)| *recorded != current);
-        let (enabled_at, _) = since.get_or_insert_with(|| (Instant::now(), current));
+        since.take_if(|(_, recorded)| *recorded != store_and_cluster);
+        let (enabled_at, _) =
+            since.get_or_insert_with(|| (Instant::now(), store_and_cluster));
         Some(enabled_at.elapsed())
     }
 
@@ -105,11 +106,11 @@ impl Recorder {
     }
 
     /// Waits until every write that etcd has acknowledged so far is in the store, but at most for
-    /// `within`.
-    pub(crate) async fn flush_changes(&self, within: Duration) {
+    /// `max_wait`.
+    pub(crate) async fn flush_changes(&self, max_wait: Duration) {
         if self.repository.config().options.continuous {
             let (now, mut stored) = (self.env.now_ms(), self.stored_ms.subscribe());
-            let _ = timeout(within, stored.wait_for(|it| *it >= now)).await;
+            let _ = timeout(max_wait, stored.wait_for(|it| *it >= now)).await;
         }
     }
 
@@ -146,8 +147,8 @@ impl Recorder {
 
 /// Returns why the continuous backup needs a new full backup, as a machine-readable code and as
 /// text for a message.
-pub(crate) fn describe_due(due: FullBackupReason) -> (&'static str, &'static str) {
-    match due {
+pub(crate) fn describe_due(reason: FullBackupReason) -> (&'static str, &'static str) {
+    match reason {
         FullBackupReason::Uncovered => {
             ("uncovered", "no full backup leads to the current changes")
         }

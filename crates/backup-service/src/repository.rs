@@ -83,6 +83,7 @@ impl Repository {
         self.env.state()
     }
 
+    /// Applies an input to the inventory, and returns the input's sequence number.
     fn apply(&self, input: Input) -> Sequence {
         let now_ms = self.env.now_ms();
         self.state().inventory.apply(input, now_ms)
@@ -167,10 +168,10 @@ impl Repository {
     /// stall the health probes.
     pub(crate) async fn query<T: Send + 'static>(
         &self,
-        ask: impl FnOnce(&Catalog) -> T + Send + 'static,
+        run_query: impl FnOnce(&Catalog) -> T + Send + 'static,
     ) -> Result<T, BackupError> {
         let catalog = self.catalog();
-        tokio::task::spawn_blocking(move || ask(&catalog))
+        tokio::task::spawn_blocking(move || run_query(&catalog))
             .await
             .map_err(|_| BackupError::Crashed)
     }
@@ -215,7 +216,7 @@ impl Repository {
         let open = |url: &str| self.open_fenced(url, settings.clone());
         let mut store = open(&self.config().url)?.knowing(&self.manifests);
         self.state().keys = store.key_ids();
-        let (has_backups, earlier) = {
+        let (has_backups, earlier_urls) = {
             let stores = self.stores();
             (
                 stores.has(&self.config().url),
@@ -225,11 +226,11 @@ impl Repository {
         if let Some(directory) = store.directory()
             && self.config().is_own_disk
         {
-            let made = DirBuilder::new()
+            let created = DirBuilder::new()
                 .recursive(true)
                 .mode(0o700)
                 .create(directory);
-            made.map_err(|source| BackupError::Disk {
+            created.map_err(|source| BackupError::Disk {
                 directory: directory.to_owned(),
                 source,
             })?;
@@ -237,7 +238,7 @@ impl Repository {
         store
             .look_for_directory(has_backups, STORE_RESPONSE_TIMEOUT)
             .await?;
-        for url in earlier {
+        for url in earlier_urls {
             store = store.beside(&url, open(&url));
         }
         store = self.with_sandboxes(store, &settings);
@@ -248,6 +249,7 @@ impl Repository {
             .fold(store, Store::with_cache))
     }
 
+    /// Opens a store that accepts writes only while this scheduler holds its lock.
     fn open_fenced(
         &self,
         url: &str,
@@ -279,12 +281,12 @@ impl Repository {
         // If the options changed during the read, the result is about the former credentials, and
         // must not be recorded for the current ones.
         let mut outdated = Default::default();
-        let known = if config.has_same_access(&self.config()) {
+        let credential_state = if config.has_same_access(&self.config()) {
             &mut state.credentials
         } else {
             &mut outdated
         };
-        let had_key = known
+        let had_key = credential_state
             .last_good
             .iter()
             .flatten()
@@ -297,7 +299,7 @@ impl Repository {
             Ok((_, settings)) => (Ok(settings), None),
             Err(error) => (Err(format!("{from}: {error}")), Some(error)),
         };
-        match (known.update(read), failure) {
+        match (credential_state.update(read), failure) {
             (Ok(settings), _) => Ok(settings),
             (Err(_), Some(StoreError::Setting(why))) | (Err(why), None) => {
                 Err(BackupError::Settings { from, why })
@@ -337,8 +339,8 @@ impl Repository {
         store: &Store,
         id: &str,
     ) -> Result<Manifest, BackupError> {
-        if let Some(known) = self.catalog().get(id)
-            && let Some(found) = store.read_again(&known.manifest).await?
+        if let Some(entry) = self.catalog().get(id)
+            && let Some(found) = store.read_again(&entry.manifest).await?
         {
             return Ok(self.state().inventory.with_unwritten_edits(found));
         }

@@ -340,15 +340,15 @@ fn a_new_backup_is_verified_before_a_retry() {
 
 #[test]
 fn the_advice_for_a_full_store_names_the_oldest_safety_backup_last() {
-    let sized = |id, revision, kind| Manifest {
+    let backup_of_100_bytes = |id, revision, kind| Manifest {
         archive_bytes: 100,
         kind: Some(kind),
         ..backup(id, revision)
     };
     let backups = [
-        sized("a", 10, BackupKind::Safety),
-        sized("b", 20, BackupKind::Safety),
-        sized("c", 30, BackupKind::Regular),
+        backup_of_100_bytes("a", 10, BackupKind::Safety),
+        backup_of_100_bytes("b", 20, BackupKind::Safety),
+        backup_of_100_bytes("c", 30, BackupKind::Regular),
     ];
     let catalog = catalog(&backups, 4 * HOUR_MS);
     let keep = Keep {
@@ -365,12 +365,12 @@ fn the_advice_for_a_full_store_names_the_oldest_safety_backup_last() {
         )?;
         Some((advice.backups.join(" "), advice.irreplaceable.join(" ")))
     };
-    let named = |backups: &str, irreplaceable: &str| {
+    let advice_of = |backups: &str, irreplaceable: &str| {
         Some((backups.to_owned(), irreplaceable.to_owned()))
     };
     assert_eq!(advice(0), None);
-    assert_eq!(advice(100), named("c", ""));
-    assert_eq!(advice(101), named("c b", "b"));
-    assert_eq!(advice(300), named("c b a", "b a"));
+    assert_eq!(advice(100), advice_of("c", ""));
+    assert_eq!(advice(101), advice_of("c b", "b"));
+    assert_eq!(advice(300), advice_of("c b a", "b a"));
     assert_eq!(advice(301), None);
 }

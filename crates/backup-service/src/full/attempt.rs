@@ -58,12 +58,12 @@ impl FullBackups {
     /// Fails if another backup is in progress.
     pub(crate) fn reserve(
         &self,
-        by: &str,
+        requested_by: &str,
         parent: &Job,
     ) -> Result<ReservedBackup, BackupError> {
         self.reserve_for(&BackupRequest {
             parent: parent.clone(),
-            ..BackupRequest::regular(by)
+            ..BackupRequest::regular(requested_by)
         })
     }
 
@@ -131,7 +131,7 @@ impl FullBackups {
     ) -> Result<Manifest, BackupError> {
         let ReservedBackup { backup, job } = reservation;
         let id = backup.id.clone();
-        let unfinished = self.repository.begin_backup(&id);
+        let write_guard = self.repository.begin_backup(&id);
         self.env.persist().await;
         let written = job.run(|job| {
             self.env.while_locked(async move {
@@ -146,7 +146,7 @@ impl FullBackups {
             Ok(manifest) => {
                 let (revision, bytes) = (manifest.revision, manifest.archive_bytes);
                 info!(id, revision, bytes, "the backup is complete");
-                drop(unfinished);
+                drop(write_guard);
                 self.repository.add(manifest.clone());
                 self.forget(&id);
                 self.env.announce(What::BackupComplete { id }, None);
@@ -155,7 +155,7 @@ impl FullBackups {
                 if let Some(manifest) = committed {
                     self.discard(manifest).await;
                 }
-                drop(unfinished);
+                drop(write_guard);
                 self.record_failure(id, why);
             }
         }
@@ -335,7 +335,9 @@ fn is_lack_of_space(error: &BackupError) -> bool {
         BackupError::NoSpace { .. } | BackupError::DiskLimit { .. } => true,
         BackupError::Store(error) => {
             let text = error.to_string().to_lowercase();
-            NO_SPACE_MESSAGES.iter().any(|sign| text.contains(sign))
+            NO_SPACE_MESSAGES
+                .iter()
+                .any(|message| text.contains(message))
         }
         _ => false,
     }

@@ -56,10 +56,10 @@ impl BackupRequest {
     }
 
     /// Returns the request for a safety backup, which saves the current data before the backup
-    /// `restored` is restored.
-    pub(crate) fn safety(restored: &str, parent: &Job) -> Self {
+    /// `restored_id` is restored.
+    pub(crate) fn safety(restored_id: &str, parent: &Job) -> Self {
         BackupRequest {
-            by: format!("{} {restored}", BackupKind::SAFETY_PREFIX),
+            by: format!("{} {restored_id}", BackupKind::SAFETY_PREFIX),
             parent: parent.clone(),
             kind: BackupKind::Safety,
             trigger: Trigger::Request,
@@ -127,7 +127,7 @@ impl FullBackups {
     ) -> Result<StoredBackup, BackupError> {
         let (repository, env) = (&self.repository, &self.env);
         let mut location = String::new();
-        let take = async |backup: Backup, job: Job| {
+        let take_backup = async |backup: Backup, job: Job| {
             // 1. Open the store first, so that an unreadable store is detected before a member is
             //    asked for all its data.
             let store = job.interruptible(self.open_listed_store(&job)).await?;
@@ -146,7 +146,8 @@ impl FullBackups {
                 Ok((auth, snapshot.map_err(BackupError::NoSource)?))
             });
             let (auth, snapshot) = snapshot.await?;
-            let (source, _reading) = (snapshot.source, snapshot.defragmentation_guard);
+            let (source, _defragmentation_guard) =
+                (snapshot.source, snapshot.defragmentation_guard);
             let cluster_id = source.cluster_id.to_string();
             let mut manifest = Manifest {
                 format: FORMAT,
@@ -209,13 +210,14 @@ impl FullBackups {
         };
 
         // 7. Record and report the result. After a failure or a cancellation, remove what step 6 has written.
-        let result = self.supervise(reservation, take).await;
+        let result = self.supervise(reservation, take_backup).await;
 
         // 8. Run retention. After a success, it deletes the backups that the new one displaces. It
         //    also runs after an error of the store: only a directory store reports its free space,
         //    so any error of another store may mean that it is full.
-        let is_refused = matches!(result, Err(BackupError::Store(StoreError::Store(_))));
-        if is_refused && request.retention != RetentionMode::Never {
+        let is_store_error =
+            matches!(result, Err(BackupError::Store(StoreError::Store(_))));
+        if is_store_error && request.retention != RetentionMode::Never {
             self.retention
                 .delete_old(request.trigger, &request.parent)
                 .await;

@@ -39,7 +39,7 @@ pub(super) async fn check_for_data_loss(
 
 pub(super) async fn auth(backups: &FullBackups) -> Option<Auth> {
     for source in &backups.env.view().members.reachable {
-        let asked = async {
+        let request = async {
             backups
                 .env
                 .cluster
@@ -48,7 +48,7 @@ pub(super) async fn auth(backups: &FullBackups) -> Option<Auth> {
                 .authentication()
                 .await
         };
-        if let Ok(status) = Box::pin(asked).await {
+        if let Ok(status) = Box::pin(request).await {
             return Some(auth_of(status));
         }
     }
@@ -64,7 +64,7 @@ pub(super) async fn content(
     revision: i64,
 ) -> Option<Content> {
     let url = &source.url;
-    let found = Box::pin(async {
+    let result = Box::pin(async {
         let member = backups
             .env
             .cluster
@@ -77,7 +77,7 @@ pub(super) async fn content(
         }
     })
     .await;
-    found
+    result
         .inspect_err(|why| warn!(%why, "the keys of the backup are not counted"))
         .ok()
 }
@@ -86,16 +86,16 @@ pub(super) async fn content(
 /// matches.
 pub(super) async fn copy(
     backups: &FullBackups,
-    mut pieces: BoxStream<'static, Result<Vec<u8>, EtcdError>>,
+    mut chunks: BoxStream<'static, Result<Vec<u8>, EtcdError>>,
     length: u64,
     writing: &mut Writing,
     job: &Job,
 ) -> Result<(), BackupError> {
     let mut copied = 0;
-    while let Some(piece) = pieces.next().await {
-        let piece = piece.map_err(|why| BackupError::Interrupted(why.to_string()))?;
-        writing.put(&piece).await?;
-        copied += piece.len() as u64;
+    while let Some(chunk) = chunks.next().await {
+        let chunk = chunk.map_err(|why| BackupError::Interrupted(why.to_string()))?;
+        writing.put(&chunk).await?;
+        copied += chunk.len() as u64;
         backups.note_progress(copied, length, job);
     }
     Ok(())
@@ -110,10 +110,13 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// determined.
 async fn is_explained_by_leases(
     backups: &FullBackups,
-    doubted: &Manifest,
+    suspect_backup: &Manifest,
 ) -> Option<bool> {
-    let doubt = doubted.doubt.as_ref().filter(|doubt| !doubt.begins_anew)?;
-    let keys = doubted.content?.keys;
+    let doubt = suspect_backup
+        .doubt
+        .as_ref()
+        .filter(|doubt| !doubt.begins_anew)?;
+    let keys = suspect_backup.content?.keys;
     let earlier = backups
         .repository
         .catalog()
@@ -132,25 +135,31 @@ async fn is_explained_by_leases(
 async fn intact_revision(
     backups: &FullBackups,
     store: &Store,
-    doubted: &Manifest,
+    suspect_backup: &Manifest,
 ) -> Option<i64> {
-    let doubt = doubted.doubt.as_ref().filter(|doubt| !doubt.begins_anew)?;
+    let doubt = suspect_backup
+        .doubt
+        .as_ref()
+        .filter(|doubt| !doubt.begins_anew)?;
     backups.recorder.flush_changes(CHANGE_FLUSH_TIMEOUT).await;
     let catalog = backups.repository.catalog();
-    let Some((mut reached, segments)) = catalog.segments_with_loss(doubted) else {
+    let Some((mut last_revision, segments)) = catalog.segments_with_loss(suspect_backup)
+    else {
         return catalog.intact_revision(&doubt.better);
     };
     let mut search = DeletionSearch::default();
     let mut batches = pin!(backups.repository.batches(
         store,
-        &doubted.cluster_id,
+        &suspect_backup.cluster_id,
         segments
     ));
     while let Some((_, batch)) = batches.next().await {
         for change in batch.ok()?.changes {
-            if change.revision == reached + 1 && reached < doubted.revision {
+            if change.revision == last_revision + 1
+                && last_revision < suspect_backup.revision
+            {
                 search.add(change.revision, change.key_delta());
-                reached = change.revision;
+                last_revision = change.revision;
             }
         }
     }

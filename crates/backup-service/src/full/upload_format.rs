@@ -19,10 +19,10 @@ const MAX_CHUNK_BYTES: usize = 128 << 10;
 pub(super) async fn decompress_zstd(mut data: ByteStream) -> Result<ByteStream, String> {
     let mut head = Vec::new();
     while head.len() < ZSTD_MAGIC.len() {
-        let Some(piece) = data.try_next().await? else {
+        let Some(chunk) = data.try_next().await? else {
             return Ok(stream::iter([Ok(head.into())]).boxed());
         };
-        head.extend_from_slice(&piece);
+        head.extend_from_slice(&chunk);
     }
     if !head.starts_with(&ZSTD_MAGIC) {
         return Ok(stream::iter([Ok(head.into())]).chain(data).boxed());
@@ -32,10 +32,10 @@ pub(super) async fn decompress_zstd(mut data: ByteStream) -> Result<ByteStream, 
         input: head.into(),
         rest: data,
     };
-    let pieces = stream::try_unfold(reader, async |mut reader| {
-        Ok(reader.next().await?.map(|piece| (piece, reader)))
+    let chunks = stream::try_unfold(reader, async |mut reader| {
+        Ok(reader.next().await?.map(|chunk| (chunk, reader)))
     });
-    Ok(pieces.boxed())
+    Ok(chunks.boxed())
 }
 
 struct ZstdReader {
@@ -59,7 +59,7 @@ impl ZstdReader {
             }
             if self.input.is_empty() {
                 match self.rest.try_next().await? {
-                    Some(piece) => self.input = piece,
+                    Some(chunk) => self.input = chunk,
                     None => return Ok(None),
                 }
             }
@@ -92,12 +92,12 @@ pub(super) fn describe_mistake(head: &[u8]) -> Option<&'static str> {
 mod tests {
     use super::*;
 
-    async fn read(data: &[u8], piece_bytes: usize) -> Result<Vec<Bytes>, String> {
-        let pieces: Vec<_> = data
-            .chunks(piece_bytes)
-            .map(|piece| Ok(Bytes::copy_from_slice(piece)))
+    async fn read(data: &[u8], chunk_bytes: usize) -> Result<Vec<Bytes>, String> {
+        let chunks: Vec<_> = data
+            .chunks(chunk_bytes)
+            .map(|chunk| Ok(Bytes::copy_from_slice(chunk)))
             .collect();
-        decompress_zstd(stream::iter(pieces).boxed())
+        decompress_zstd(stream::iter(chunks).boxed())
             .await?
             .try_collect()
             .await
@@ -107,12 +107,12 @@ mod tests {
     async fn zstd_is_decompressed_in_small_pieces_and_other_data_is_unchanged() {
         let data = vec![7; 3 * MAX_CHUNK_BYTES + 5];
         let compressed = zstd::bulk::compress(&data, 0).unwrap();
-        for piece_bytes in [1, 3, 1 << 20] {
-            let pieces = read(&compressed, piece_bytes).await.unwrap();
-            assert!(pieces.iter().all(|piece| piece.len() <= MAX_CHUNK_BYTES));
-            assert!(pieces.concat() == data);
+        for chunk_bytes in [1, 3, 1 << 20] {
+            let chunks = read(&compressed, chunk_bytes).await.unwrap();
+            assert!(chunks.iter().all(|chunk| chunk.len() <= MAX_CHUNK_BYTES));
+            assert!(chunks.concat() == data);
             for plain in [&b""[..], b"ab", b"a snapshot"] {
-                assert_eq!(read(plain, piece_bytes).await.unwrap().concat(), plain);
+                assert_eq!(read(plain, chunk_bytes).await.unwrap().concat(), plain);
             }
         }
         let damaged = [&ZSTD_MAGIC[..], &[0xff; 30]].concat();

@@ -63,12 +63,12 @@ impl FullBackups {
                 host,
                 is_database_only,
             } => {
-                let limit = if *is_database_only {
+                let wal_suffix = if *is_database_only {
                     ", without its WAL"
                 } else {
                     ""
                 };
-                format!("{RETAINED_VOLUME_PREFIX} {host}{limit}")
+                format!("{RETAINED_VOLUME_PREFIX} {host}{wal_suffix}")
             }
         };
         let cluster_id = volume.cluster_id.to_string();
@@ -90,9 +90,9 @@ impl FullBackups {
     /// Deletes earlier uploads of the same data that could not be read back, after the data has
     /// been stored again. Those duplicates would otherwise displace other safety backups.
     async fn discard_duplicate_uploads(&self, origin: &UploadOrigin) {
-        let mut earlier = self.env.state().unread_uploads.clone();
-        earlier.retain(|(other, _)| other == origin);
-        for (_, id) in earlier {
+        let mut duplicates = self.env.state().unread_uploads.clone();
+        duplicates.retain(|(other, _)| other == origin);
+        for (_, id) in duplicates {
             match timeout(DISCARD_TIMEOUT, self.retention.discard_duplicate(&id)).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => warn!(id, %error, "cannot delete an earlier copy"),
@@ -127,7 +127,7 @@ impl FullBackups {
             let reserve = || self.reserve(&manifest.by, &Job::default());
             let reservation = self.when_idle(reserve).await?;
             let mut read_error = None;
-            let stored = async |backup, job: Job| {
+            let write_and_read_back = async |backup, job: Job| {
                 let manifest = self.copy(&backup, upload, true, manifest, &job).await?;
                 match job
                     .interruptible(Box::pin(self.repository.read_back(&manifest, &job)))
@@ -144,7 +144,7 @@ impl FullBackups {
                 }
                 Ok(manifest)
             };
-            let manifest = self.supervise(reservation, stored).await?;
+            let manifest = self.supervise(reservation, write_and_read_back).await?;
             self.discard_duplicate_uploads(&origin).await;
             if let Some(error) = read_error {
                 self.env.state().unread_uploads.push((origin, manifest.id));

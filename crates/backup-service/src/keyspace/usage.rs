@@ -79,9 +79,9 @@ impl UsageMeter {
         depth: u8,
         job: &Job,
     ) -> Result<Usage, KeyspaceError> {
-        let wanted = ReadFilter::of(prefix, None, false);
-        let (database, _) = self.keys.read_current_keys(&wanted, job).await?;
-        spawn_thread(move || Ok(etcd_keys::usage::of(&database, &wanted.prefix, depth)?))
+        let filter = ReadFilter::of(prefix, None, false);
+        let (database, _) = self.keys.read_current_keys(&filter, job).await?;
+        spawn_thread(move || Ok(etcd_keys::usage::of(&database, &filter.prefix, depth)?))
             .await
     }
 
@@ -105,26 +105,25 @@ impl UsageMeter {
         self: &Arc<Self>,
         prefix: &str,
     ) -> Result<UsageMeasurement, String> {
-        let begun = {
-            let usages = &mut self.cache();
-            usages.recent.retain(|_, it| it.is_fresh());
-            let is_needed =
-                usages.running.is_none() && !usages.recent.contains_key(prefix);
-            is_needed.then(|| usages.running.insert(Job::default()).clone())
+        let new_job = {
+            let cache = &mut self.cache();
+            cache.recent.retain(|_, it| it.is_fresh());
+            let is_needed = cache.running.is_none() && !cache.recent.contains_key(prefix);
+            is_needed.then(|| cache.running.insert(Job::default()).clone())
         };
-        if let Some(job) = begun {
+        if let Some(job) = new_job {
             let (this, prefix) = (Arc::clone(self), prefix.to_owned());
             let measuring = self.env.jobs.spawn(async move {
                 let measured = this.measure(&prefix, &job).await;
-                let usages = &mut this.cache();
-                usages.recent.insert(prefix, measured);
-                usages.running = None;
+                let cache = &mut this.cache();
+                cache.recent.insert(prefix, measured);
+                cache.running = None;
             });
             // After a timeout, the measurement continues in the background.
             let _ = timeout(WEB_UI_TIMEOUT, measuring).await;
         }
-        let usages = &self.cache();
-        let step = || usages.running.as_ref().map(Job::step).unwrap_or_default();
-        usages.recent.get(prefix).cloned().ok_or_else(step)
+        let cache = &self.cache();
+        let step = || cache.running.as_ref().map(Job::step).unwrap_or_default();
+        cache.recent.get(prefix).cloned().ok_or_else(step)
     }
 }

@@ -144,18 +144,18 @@ fn the_pin_of_another_installation_holds_and_ends_but_is_never_removed() {
 
 #[test]
 fn an_adoption_pins_the_backups_of_a_release_without_pin_files_once() {
-    let of_volume = |id, revision| Manifest {
+    let volume_backup = |id, revision| Manifest {
         by: "the retained volume on agent-1".to_owned(),
         ..safety(id, revision)
     };
     let mut installation = Installation::with(&[
         backup("a", 10),
-        of_volume("v", 10),
+        volume_backup("v", 10),
         backup("b", 20),
         backup("c", 30),
-        of_volume("w", 30),
+        volume_backup("w", 30),
         backup("d", 40),
-        of_volume("x", 40),
+        volume_backup("x", 40),
     ]);
     let adopted_at_ms = 2 * HOUR_MS + 1;
     installation.lose_state(adopted_at_ms);
@@ -194,7 +194,7 @@ fn an_adoption_guesses_no_pin_where_pins_are_files() {
 
 #[test]
 fn the_point_before_a_key_loss_stays_for_at_least_a_day_after_the_warning() {
-    let doubted = Manifest {
+    let suspect_backup = Manifest {
         doubt: Some(Doubt {
             better: "a".to_owned(),
             why: String::new(),
@@ -203,7 +203,7 @@ fn the_point_before_a_key_loss_stays_for_at_least_a_day_after_the_warning() {
         intact_revision: Some(18),
         ..backup("b", 30)
     };
-    let mut installation = Installation::with(&[backup("a", 10), doubted]);
+    let mut installation = Installation::with(&[backup("a", 10), suspect_backup]);
     for now_ms in [100 * DAY_MS, 101 * DAY_MS, 200 * DAY_MS - 1] {
         assert_eq!(installation.expired(now_ms), "21 26");
         assert_eq!(installation.files.len(), 1);

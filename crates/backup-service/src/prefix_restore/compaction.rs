@@ -38,7 +38,7 @@ impl PrefixRestore {
         self: &Arc<Self>,
     ) -> Option<(mpsc::Sender<Bytes>, BoxFuture<'static, ()>)> {
         let restore = self.partial_restore().ok().filter(is_running)?;
-        let (pieces, cluster) = spawn_parser(
+        let (chunk_sender, cluster_keys) = spawn_parser(
             "the snapshot before the compaction".to_owned(),
             false,
             restore.order.wanted(false),
@@ -46,12 +46,13 @@ impl PrefixRestore {
         );
         let this = Arc::clone(self);
         let stored = async move {
-            let result = async { this.store_deletions(restore, cluster.await?).await };
+            let result =
+                async { this.store_deletions(restore, cluster_keys.await?).await };
             if let Err(why) = result.await {
                 warn!(%why, "the prefix restore cannot record deleted keys before the compaction");
             }
         };
-        Some((pieces, Box::pin(stored)))
+        Some((chunk_sender, Box::pin(stored)))
     }
 
     async fn store_deletions(
@@ -78,13 +79,13 @@ impl PrefixRestore {
         let Some(backup) = backup else {
             return Ok(());
         };
-        let earlier = self.recorded_deletions(begun_at_ms).await?;
+        let earlier_deletions = self.recorded_deletions(begun_at_ms).await?;
         let deletions = spawn_thread(move || {
             let restore = Restore {
                 order: &order,
                 backup: &backup,
                 cluster: &cluster,
-                deletions: earlier.as_ref(),
+                deletions: earlier_deletions.as_ref(),
             };
             Ok(restore.record_deletions()?)
         });
@@ -97,10 +98,14 @@ impl PrefixRestore {
 
     /// Waits until the members' NOSPACE alarm is raised or cleared, as `is_raised` selects. Returns
     /// `false` if that does not happen within the given time.
-    pub(super) async fn wait_for_alarm(&self, is_raised: bool, within: Duration) -> bool {
-        let seen = self
+    pub(super) async fn wait_for_alarm(
+        &self,
+        is_raised: bool,
+        max_wait: Duration,
+    ) -> bool {
+        let alarm_change = self
             .env
             .wait_for_view(|view| view.members.has_no_space_alarm == is_raised);
-        timeout(within, seen).await.is_ok()
+        timeout(max_wait, alarm_change).await.is_ok()
     }
 }

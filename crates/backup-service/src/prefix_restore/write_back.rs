@@ -35,9 +35,9 @@ fn validate_quota(needed: u64, quota: u64) -> Result<(), KeyspaceError> {
 /// Checks that the cluster has reached the restore's revision and has enough free space, and
 /// returns the counts of keys that would be added, overwritten and so on.
 fn validate_restore(restore: &Restore<'_>, quota: u64) -> Result<Tally, KeyspaceError> {
-    let (wanted, current) = (restore.order.revision, restore.cluster.revision);
-    if wanted > current {
-        return Err(KeyspaceError::Ahead(wanted, current));
+    let (requested, current) = (restore.order.revision, restore.cluster.revision);
+    if requested > current {
+        return Err(KeyspaceError::Ahead(requested, current));
     }
     let (keys, bytes) = restore.preview()?;
     // etcd accepts deletions on a full database.
@@ -45,9 +45,12 @@ fn validate_restore(restore: &Restore<'_>, quota: u64) -> Result<Tally, Keyspace
         validate_quota(restore.cluster.live_bytes() + bytes, quota)?;
         // etcd's quota check adds the size of a request to the size of the database file,
         // regardless of the free pages in the file.
-        let file = restore.cluster.file_bytes + bytes.min(MAX_TXN_BYTES);
-        if file >= quota {
-            return Err(KeyspaceError::OverQuota(megabytes(file), megabytes(quota)));
+        let file_bytes = restore.cluster.file_bytes + bytes.min(MAX_TXN_BYTES);
+        if file_bytes >= quota {
+            return Err(KeyspaceError::OverQuota(
+                megabytes(file_bytes),
+                megabytes(quota),
+            ));
         }
     }
     Ok(keys)
@@ -87,9 +90,9 @@ impl PrefixRestore {
         job: &Job,
     ) -> Result<PrefixPreview, KeyspaceError> {
         let job = &job.on_behalf_of(Initiator::DryRun);
-        let wanted = order.wanted(false);
-        let backup = self.snapshots.keys_of(&order.backup, &wanted, job).await?;
-        let (cluster, _) = self.keys.read_current_keys(&wanted, job).await?;
+        let filter = order.wanted(false);
+        let backup = self.snapshots.keys_of(&order.backup, &filter, job).await?;
+        let (cluster, _) = self.keys.read_current_keys(&filter, job).await?;
         self.validate_cluster(&order)?;
         if order.revision == 0 {
             order.revision = cluster.revision;
@@ -117,8 +120,8 @@ impl PrefixRestore {
         order: &PrefixOrder,
         job: &Job,
     ) -> Result<Arc<Database>, KeyspaceError> {
-        let wanted = order.wanted(true);
-        let read = self.snapshots.keys_of(&order.backup, &wanted, job);
+        let filter = order.wanted(true);
+        let read = self.snapshots.keys_of(&order.backup, &filter, job);
         Ok(Arc::new(read.await?))
     }
 
@@ -130,8 +133,8 @@ impl PrefixRestore {
         backup: Arc<Database>,
         job: &Job,
     ) -> Result<(), KeyspaceError> {
-        let wanted = order.wanted(false);
-        let (cluster, source) = self.keys.read_current_keys(&wanted, job).await?;
+        let filter = order.wanted(false);
+        let (cluster, source) = self.keys.read_current_keys(&filter, job).await?;
         let url = &source.url;
         let member = self
             .env
@@ -147,19 +150,19 @@ impl PrefixRestore {
         } else {
             None
         };
-        let pass = spawn_thread(move || {
+        let writer_thread = spawn_thread(move || {
             let restore = Restore {
                 order: &own_order,
                 backup: &backup,
                 cluster: &cluster,
                 deletions: deletions.as_ref(),
             };
-            let all = validate_restore(&restore, quota)?.writes();
+            let total_writes = validate_restore(&restore, quota)?.writes();
             // A cancelled attempt must not overwrite the progress of the next attempt.
             let update_progress = |keys: &Tally| {
                 this.update_progress(|it| {
                     if !sender.is_closed() {
-                        (it.keys, it.writes) = (keys.clone(), Some(all));
+                        (it.keys, it.writes) = (keys.clone(), Some(total_writes));
                     }
                 });
             };
@@ -193,6 +196,6 @@ impl PrefixRestore {
             // The thread that produces the batches is waiting for this reply.
             let _ = reply.send(member.write_unchanged(&writes).await?);
         }
-        pass.await
+        writer_thread.await
     }
 }

@@ -123,7 +123,7 @@ impl Recorder {
         }
         let file = runtime.block_on(self.repository.unpack_to_scratch(backup, job))?;
         let history = History::open(&file).map_err(StoreError::from)?;
-        let store_open = |buffer: &mut SegmentBuffer| {
+        let store_open_segment = |buffer: &mut SegmentBuffer| {
             let Some(mut sealed) = buffer.seal() else {
                 return Ok(());
             };
@@ -146,12 +146,12 @@ impl Recorder {
                     io::Error::other(format!("revision {} is missing", revision - 1))
                 })?;
                 if buffer.is_full() {
-                    store_open(&mut buffer).map_err(io::Error::other)?;
+                    store_open_segment(&mut buffer).map_err(io::Error::other)?;
                 }
                 Ok(())
             },
         );
-        store_open(&mut buffer)?;
+        store_open_segment(&mut buffer)?;
         scanned.map_err(|error| {
             error
                 .downcast()

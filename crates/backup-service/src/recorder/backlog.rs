@@ -27,6 +27,7 @@ pub(super) enum OverBudget {
 }
 
 impl Recorder {
+    /// Returns how many bytes of a member's memory a watch backlog may take.
     pub(super) fn backlog_budget(&self) -> u64 {
         self.env.view().members.memory_bytes / MEMORY_DIVISOR
     }
@@ -77,15 +78,15 @@ impl Recorder {
                 .next()
                 .await
                 .ok_or(OverBudget::Memory { bytes, budget })?;
-            let counted = self
+            let counted_bytes = self
                 .state()
                 .progress
                 .baselines
                 .bytes_after(head, &url, &reading);
-            if let Some(counted) = counted
+            if let Some(counted_bytes) = counted_bytes
                 && reading.revision >= revision
             {
-                bytes = bytes.min(counted);
+                bytes = bytes.min(counted_bytes);
             }
         }
         Ok(bytes)

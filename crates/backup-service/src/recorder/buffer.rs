@@ -184,10 +184,11 @@ impl SegmentBuffer {
         if let Some(reached) = self.reached {
             // Each revision after the checkpoint took a Raft entry of its own, which gives a lower
             // bound for the Raft index.
-            let since = self.head.revision.abs_diff(reached.revision);
+            let revisions_since_checkpoint =
+                self.head.revision.abs_diff(reached.revision);
             let batch = Batch {
                 raft_term: reached.applied.term,
-                raft_index: reached.applied.index + since,
+                raft_index: reached.applied.index + revisions_since_checkpoint,
                 ..Batch::default()
             };
             batch.append_to(&mut sealed.encoded);

@@ -70,10 +70,10 @@ impl Recorder {
     /// expired before the recorder could request its TTL.
     pub(crate) async fn count_wrong_ttls(
         &self,
-        live: &[(i64, i64)],
+        live_leases: &[(i64, i64)],
         rebuilt: &Database,
     ) -> usize {
-        let differing = live
+        let differing = live_leases
             .iter()
             .filter(|(id, ttl)| rebuilt.lease(*id).is_some_and(|other| other != *ttl));
         let mut ttls: Ttls = differing.map(|(id, _)| (*id, None)).collect();

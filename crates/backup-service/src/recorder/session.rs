@@ -156,8 +156,10 @@ impl Session<'_> {
         | WatchEnd::Suspended(_) = ended
         {
             sleep(RETRY_AFTER).await;
-            let first = self.skip_to_current_revision(&ended).await?;
-            Err(ended) = Box::pin(self.resume(start_at(first), first, 0)).await;
+            let first_checkpoint = self.skip_to_current_revision(&ended).await?;
+            Err(ended) =
+                Box::pin(self.resume(start_at(first_checkpoint), first_checkpoint, 0))
+                    .await;
         }
         Err(ended)
     }
@@ -182,11 +184,16 @@ impl Session<'_> {
             .max_by_key(|head| head.revision)
     }
 
+    /// Watches from the last stored revision, unless catching up would overload the member.
     async fn catch_up(&self) -> Result<!, WatchEnd> {
-        let first = self.checkpoint().await?;
-        let head = self.stored_head().unwrap_or_else(|| start_at(first));
-        let bytes = self.check_backlog(head.revision, first.revision).await?;
-        Box::pin(self.resume(head, first, bytes)).await
+        let first_checkpoint = self.checkpoint().await?;
+        let head = self
+            .stored_head()
+            .unwrap_or_else(|| start_at(first_checkpoint));
+        let bytes = self
+            .check_backlog(head.revision, first_checkpoint.revision)
+            .await?;
+        Box::pin(self.resume(head, first_checkpoint, bytes)).await
     }
 
     async fn check_backlog(&self, head: i64, revision: i64) -> Result<u64, WatchEnd> {
@@ -236,7 +243,7 @@ impl Session<'_> {
     async fn resume(
         &self,
         head: Head,
-        first: Checkpoint,
+        first_checkpoint: Checkpoint,
         backlog_bytes: u64,
     ) -> Result<!, WatchEnd> {
         let max_bytes = self.recorder.max_change_bytes();
@@ -244,7 +251,7 @@ impl Session<'_> {
             .client
             .watch(head.revision + 1, backlog_bytes, max_bytes)
             .await?;
-        let buffer = watch::Sender::new(SegmentBuffer::new(head, first));
+        let buffer = watch::Sender::new(SegmentBuffer::new(head, first_checkpoint));
         self.recorder.state().is_recording = true;
         let watching = async {
             let ended = tokio::select! {
@@ -252,7 +259,7 @@ impl Session<'_> {
                 ended = detect_pause() => ended,
                 ended = self.take_checkpoints(&buffer) => ended,
                 ended = self.refresh_baselines(&buffer) => ended,
-                ended = self.receive(&buffer, first.revision, watch, caught_up) => ended,
+                ended = self.receive(&buffer, first_checkpoint.revision, watch, caught_up) => ended,
             };
             buffer.send_modify(|it| it.has_ended = true);
             ended
@@ -262,11 +269,11 @@ impl Session<'_> {
     }
 
     /// Adds the events of `watch` to `buffer` until the watch fails or the buffer stays full for
-    /// too long. `caught_up` is awaited once the changes up to the revision `current` have arrived.
+    /// too long. `caught_up` is awaited once the changes up to the revision `catch_up_revision` have arrived.
     async fn receive(
         &self,
         buffer: &watch::Sender<SegmentBuffer>,
-        current: i64,
+        catch_up_revision: i64,
         mut watch: Watch,
         caught_up: BoxFuture<'static, ()>,
     ) -> Result<!, WatchEnd> {
@@ -274,7 +281,7 @@ impl Session<'_> {
         let mut head = buffer.borrow().head.revision;
         loop {
             let revisions = watch.next().await?;
-            if head < current {
+            if head < catch_up_revision {
                 // Before etcd 3.5.16, a compaction silently drops the delete events of the
                 // compaction revision, so check for a compaction explicitly.
                 self.client.check_retained(head).await?;
@@ -289,7 +296,7 @@ impl Session<'_> {
                 buffer.is_full()
             });
             added.map_err(|MissedRevision| WatchEnd::Compacted)?;
-            if head >= current
+            if head >= catch_up_revision
                 && let Some(caught_up) = caught_up.take()
             {
                 caught_up.await;
@@ -312,18 +319,18 @@ impl Session<'_> {
         &self,
         buffer: &watch::Sender<SegmentBuffer>,
     ) -> Result<!, WatchEnd> {
-        let mut last: Option<(Instant, u64)> = None;
+        let mut last_reading: Option<(Instant, u64)> = None;
         loop {
             let budget = self.recorder.backlog_budget();
             let head = buffer.borrow().head.revision;
             let received = buffer.borrow().received_bytes;
-            let is_due = last.is_none_or(|(at, before)| {
+            let is_due = last_reading.is_none_or(|(at, before)| {
                 at.elapsed() >= BASELINE_INTERVAL || received - before >= budget / 4
             });
             if is_due && self.recorder.env.view().members.used_bytes > budget / 2 {
                 let stored = self.stored_head().map_or(head, |stored| stored.revision);
                 self.recorder.update_baselines([stored, head]).await;
-                last = Some((Instant::now(), received));
+                last_reading = Some((Instant::now(), received));
             }
             sleep(CHECKPOINT_INTERVAL).await;
         }
@@ -349,12 +356,12 @@ impl Session<'_> {
         &self,
         buffer: &watch::Sender<SegmentBuffer>,
     ) -> Result<!, WatchEnd> {
-        let mut auth_asked: Option<Instant> = None;
+        let mut auth_polled_at: Option<Instant> = None;
         while self.is_configured() {
-            if auth_asked.is_none_or(|at| at.elapsed() >= AUTH_POLL_INTERVAL) {
+            if auth_polled_at.is_none_or(|at| at.elapsed() >= AUTH_POLL_INTERVAL) {
                 let auth = auth_of(self.client.authentication().await?);
                 self.recorder.state().auth = Some(auth);
-                auth_asked = Some(Instant::now());
+                auth_polled_at = Some(Instant::now());
             }
             let checkpoint = self.checkpoint().await?;
             buffer.send_modify(|it| it.add_checkpoint(checkpoint));

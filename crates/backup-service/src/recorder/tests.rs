@@ -27,10 +27,10 @@ fn backups(state: &Path) -> Instance {
 
 async fn history(backups: &Arc<BackupService>) -> Vec<KeyLine> {
     let (sender, mut lines) = mpsc::channel(100);
-    let wanted = ReadFilter::of("", Some("k"), true);
+    let filter = ReadFilter::of("", Some("k"), true);
     backups
         .snapshots
-        .history(&wanted, 0, &Job::default(), sender)
+        .history(&filter, 0, &Job::default(), sender)
         .await
         .unwrap();
     let end = lines.try_recv().unwrap();
@@ -44,7 +44,7 @@ async fn history(backups: &Arc<BackupService>) -> Vec<KeyLine> {
 #[tokio::test]
 async fn a_segment_of_format_1_is_read_unless_it_is_partial_or_damaged() {
     let state = tempfile::tempdir().unwrap();
-    let (first, frozen) = (backups(state.path()), hex::decode(FROZEN).unwrap());
+    let (first, segment_bytes) = (backups(state.path()), hex::decode(FROZEN).unwrap());
     let directory = first
         .repository
         .store()
@@ -54,7 +54,7 @@ async fn a_segment_of_format_1_is_read_unless_it_is_partial_or_damaged() {
         .unwrap();
     let file = directory.join(first.env.cluster_id()).join(FROZEN_NAME);
     fs::create_dir_all(file.parent().unwrap()).unwrap();
-    fs::write(&file, &frozen).unwrap();
+    fs::write(&file, &segment_bytes).unwrap();
     let change = |revision, version, at_ms, after_ms, value: Option<&str>| {
         KeyLine::History(KeyChange {
             key: "k".to_owned(),
@@ -71,9 +71,9 @@ async fn a_segment_of_format_1_is_read_unless_it_is_partial_or_damaged() {
     ];
     assert_eq!(history(&first).await, expected);
 
-    let mut flipped = frozen.clone();
+    let mut flipped = segment_bytes.clone();
     flipped[30] ^= 1;
-    for content in [&frozen[..frozen.len() - 1], &flipped] {
+    for content in [&segment_bytes[..segment_bytes.len() - 1], &flipped] {
         fs::write(&file, content).unwrap();
         let again = backups(state.path());
         let [KeyLine::Gap(gap)] = &history(&again).await[..] else {
