@@ -120,7 +120,7 @@ impl Retention {
     ) -> Result<Vec<BackupError>, BackupError> {
         let job = &job;
         let url = self.repository.config().url.clone();
-        let has_left_store = || self.repository.config().url != url;
+        let has_store_changed = || self.repository.config().url != url;
         let _guard = job.wait_for(self.runs.lock(url.clone())).await;
         let config = self.repository.config();
         let store = &self.repository.store().await?;
@@ -128,7 +128,7 @@ impl Retention {
         self.repository.list_segments_if_stale().await?;
         let catalog = self.repository.catalog();
         let decision = self.decide_expired(trigger);
-        if has_left_store() {
+        if has_store_changed() {
             return Ok(Vec::new());
         }
         let reason = &format!("the retention keeps {}", config.kept);
@@ -139,7 +139,7 @@ impl Retention {
                 // Skip a backup that has been pinned or come into use since the decision. A later
                 // run deletes it.
                 if let Some(permit) = permit
-                    && !has_left_store()
+                    && !has_store_changed()
                 {
                     self.delete_backup(store, permit, reason).await?;
                 }
@@ -151,7 +151,7 @@ impl Retention {
             .collect()
             .await;
 
-        if has_left_store() {
+        if has_store_changed() {
             return Ok(Vec::new());
         }
         let mut unfinished_uploads_seen_at =

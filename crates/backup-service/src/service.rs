@@ -313,9 +313,9 @@ impl BackupService {
     }
 
     /// Waits until the continuous backup has stored every acknowledged write, but at most for
-    /// `within`.
-    pub async fn flush_changes(&self, within: Duration) {
-        self.recorder.flush_changes(within).await;
+    /// `max_wait`.
+    pub async fn flush_changes(&self, max_wait: Duration) {
+        self.recorder.flush_changes(max_wait).await;
     }
 
     /// Persists the service's state for the next scheduler, and waits until the write has finished

@@ -132,15 +132,17 @@ impl Snapshots {
         inputs: Resolved,
         job: Job,
     ) -> Result<Manifest, BackupError> {
-        let (this, unbuilt) = (Arc::clone(self), inputs.manifest.clone());
-        if unbuilt.id == inputs.point.base.id || !unbuilt.archive_sha256.is_empty() {
-            return Ok(unbuilt);
+        let (this, unbuilt_manifest) = (Arc::clone(self), inputs.manifest.clone());
+        if unbuilt_manifest.id == inputs.point.base.id
+            || !unbuilt_manifest.archive_sha256.is_empty()
+        {
+            return Ok(unbuilt_manifest);
         }
         let built = tokio::task::spawn_blocking(move || {
             let _guard = this.derived.building.blocking_lock();
-            match this.derived.get(&unbuilt.id) {
+            match this.derived.get(&unbuilt_manifest.id) {
                 Some(cached) => Ok(cached),
-                None => this.build(&inputs, unbuilt, &job),
+                None => this.build(&inputs, unbuilt_manifest, &job),
             }
         });
         built.await.unwrap_or(Err(BackupError::Crashed))
@@ -171,13 +173,13 @@ impl Snapshots {
     fn build(
         &self,
         inputs: &Resolved,
-        mut unbuilt: Manifest,
+        mut unbuilt_manifest: Manifest,
         job: &Job,
     ) -> Result<Manifest, BackupError> {
         let (runtime, base) = (Handle::current(), &inputs.point.base);
         self.check_cache_space(base.database_bytes)?;
         let store = runtime.block_on(self.repository.store())?;
-        let changes = if backup_id::is_recovery_point(&unbuilt.id) {
+        let changes = if backup_id::is_recovery_point(&unbuilt_manifest.id) {
             Some(runtime.block_on(self.changes(&store, base, &inputs.point, job))?)
         } else {
             None
@@ -189,7 +191,7 @@ impl Snapshots {
         let mut file = runtime.block_on(self.repository.unpack_to_scratch(base, job))?;
         Rewritten {
             file,
-            keys_with_unknown_ttl: unbuilt.keys_with_unknown_ttl,
+            keys_with_unknown_ttl: unbuilt_manifest.keys_with_unknown_ttl,
         } = rewriting::rewrite(
             &file,
             changes.as_ref(),
@@ -198,7 +200,7 @@ impl Snapshots {
             &self.env.disk.scratch,
         )
         .map_err(StoreError::from)?;
-        let manifest = runtime.block_on(pack(&store, unbuilt, file, job))?;
+        let manifest = runtime.block_on(pack(&store, unbuilt_manifest, file, job))?;
         let evicted = {
             let mut built = self.derived.built();
             built.push((manifest.clone(), Instant::now()));
@@ -246,7 +248,7 @@ impl Snapshots {
     }
 
     /// Returns the manifest of the backup `id`, and a stream of its archive that starts at the byte
-    /// offset `from`.
+    /// offset `offset`.
     ///
     /// # Errors
     ///
@@ -254,13 +256,13 @@ impl Snapshots {
     pub(crate) async fn read(
         self: &Arc<Self>,
         id: &str,
-        from: u64,
+        offset: u64,
         job: &Job,
     ) -> Result<(Manifest, BoxStream<'static, Result<Bytes, StoreError>>), BackupError>
     {
         let manifest = self.find(id, job).await?;
-        let pieces = self.repository.read(&manifest, from).await?;
-        Ok((manifest, pieces))
+        let chunks = self.repository.read(&manifest, offset).await?;
+        Ok((manifest, chunks))
     }
 
     /// Reads the wanted keys of the backup or recovery point `id`.
@@ -271,7 +273,7 @@ impl Snapshots {
     pub(crate) async fn keys_of(
         self: &Arc<Self>,
         id: &str,
-        wanted: &ReadFilter,
+        filter: &ReadFilter,
         job: &Job,
     ) -> Result<Database, KeyspaceError> {
         let _guard = self.keys.acquire_read_lock(job).await;
@@ -279,14 +281,14 @@ impl Snapshots {
             true => format!("building {id} from a full backup and segments"),
             false => format!("waiting for the store to send backup {id}"),
         });
-        let (manifest, pieces) = self.read(id, 0, job).await?;
+        let (manifest, chunks) = self.read(id, 0, job).await?;
         let stream = DatabaseStream {
             name: format!("backup {}", manifest.id),
             bytes: manifest.archive_bytes,
             is_archive: true,
-            pieces: pieces.map_err(|why| BackupError::from(why).into()).boxed(),
+            pieces: chunks.map_err(|why| BackupError::from(why).into()).boxed(),
         };
-        self.keys.read_keys(stream, wanted, job).await
+        self.keys.read_keys(stream, filter, job).await
     }
 }
 
@@ -300,15 +302,15 @@ async fn pack(
 ) -> Result<Manifest, StoreError> {
     file.rewind()?;
     manifest.database_bytes = file.metadata()?.len() + SHA256.output_len() as u64;
-    let (mut writing, mut sum, mut piece) = (
+    let (mut writing, mut sum, mut chunk) = (
         store.begin_for(&manifest)?,
         digest::Context::new(&SHA256),
         vec![0; 256 << 10],
     );
-    while let length @ 1.. = file.read(&mut piece)? {
+    while let length @ 1.. = file.read(&mut chunk)? {
         job.progress();
-        sum.update(&piece[..length]);
-        writing.put(&piece[..length]).await?;
+        sum.update(&chunk[..length]);
+        writing.put(&chunk[..length]).await?;
     }
     writing.put(sum.finish().as_ref()).await?;
     writing.finish(manifest).await

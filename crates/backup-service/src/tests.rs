@@ -65,9 +65,9 @@ fn milliseconds(duration: Duration) -> u64 {
 impl Service {
     /// Creates a service whose clock starts `age` after `samples::NOW_MS`.
     async fn new(etcd: &Etcd, store: &TempDir, age: Duration) -> Self {
-        let calendar_ms = samples::NOW_MS + milliseconds(age);
+        let wall_clock_ms = samples::NOW_MS + milliseconds(age);
         let view = watch::Sender::new(Arc::new(
-            samples::view_on(etcd, etcd.port, calendar_ms).await,
+            samples::view_on(etcd, etcd.port, wall_clock_ms).await,
         ));
         let state = tempfile::tempdir().unwrap();
         let mut options = samples::options_in(state.path());
@@ -82,7 +82,7 @@ impl Service {
             backup.keep_monthly,
         ) = (2, 0, 0, 0, 0);
 
-        let host = StandInHost::new(Clock::starting_at(calendar_ms), &Arc::default());
+        let host = StandInHost::new(Clock::starting_at(wall_clock_ms), &Arc::default());
         Service {
             backups: Instance::start(&options, &view, host),
             options,
@@ -120,12 +120,15 @@ impl Service {
     }
 }
 
-/// Polls in real time until `holds` returns `true`, while tokio's clock is paused. Panics after a
+/// Polls in real time until `condition` returns `true`, while tokio's clock is paused. Panics after a
 /// minute.
-async fn until(what: &str, holds: impl Fn() -> bool) {
+async fn until(description: &str, condition: impl Fn() -> bool) {
     let started = std::time::Instant::now();
-    while !holds() {
-        assert!(started.elapsed() < MINUTE, "timed out waiting for {what}");
+    while !condition() {
+        assert!(
+            started.elapsed() < MINUTE,
+            "timed out waiting for {description}"
+        );
         spawn_blocking(|| std::thread::sleep(Duration::from_millis(5)))
             .await
             .unwrap();

@@ -216,19 +216,19 @@ impl Verifier {
         necessity: Necessity,
         job: &Job,
     ) -> Result<(), String> {
-        let within = match necessity {
+        let agent_timeout = match necessity {
             Necessity::Required => START_TIMEOUT,
             Necessity::Optional => OPTIONAL_START_TIMEOUT,
         };
-        let found = job
+        let result = job
             .wait_for(self.env.cluster.verify(VerificationRequest {
                 backup: manifest.id.clone(),
                 revision: manifest.revision,
                 database_bytes: manifest.database_bytes,
-                start_within: within,
+                start_within: agent_timeout,
             }))
             .await;
-        let error = match found {
+        let error = match result {
             Ok(Verified::Restored(seen)) => compare(&manifest, &seen).err(),
             Ok(Verified::Damaged { why }) => Some(why),
             // If the archive is damaged, the agent sees only a download that ends early. So check
@@ -255,20 +255,25 @@ impl Verifier {
 
 /// Checks that the restored data matches what the manifest recorded from the member: the revision,
 /// the key count and the hash. The error describes the difference.
-fn compare(manifest: &Manifest, seen: &DataSeen) -> Result<(), String> {
-    if seen.revision < manifest.revision {
+fn compare(manifest: &Manifest, restored: &DataSeen) -> Result<(), String> {
+    if restored.revision < manifest.revision {
         return Err(format!(
             "its data ends at revision {}, and not at {}",
-            seen.revision, manifest.revision
+            restored.revision, manifest.revision
         ));
     }
-    let Some((had, has)) = manifest.content.zip(seen.content) else {
+    let Some((expected, actual)) = manifest.content.zip(restored.content) else {
         return Ok(());
     };
-    if has.keys != had.keys {
-        return Err(format!("it has {} keys, and not {}", has.keys, had.keys));
+    if actual.keys != expected.keys {
+        return Err(format!(
+            "it has {} keys, and not {}",
+            actual.keys, expected.keys
+        ));
     }
-    if has.compact_revision == had.compact_revision && has.hash != had.hash {
+    if actual.compact_revision == expected.compact_revision
+        && actual.hash != expected.hash
+    {
         return Err("its keys differ from those of the member".to_owned());
     }
     Ok(())
@@ -313,8 +318,8 @@ impl Verifier {
         cluster_id: &str,
         job: Job,
     ) -> Result<(i64, Option<String>), KeyspaceError> {
-        let wanted = ReadFilter::default();
-        let (live, _) = self.keys.read_current_keys(&wanted, &job).await?;
+        let filter = ReadFilter::default();
+        let (live, _) = self.keys.read_current_keys(&filter, &job).await?;
         let revision = live.revision.max(1);
         let (expected, leases) =
             spawn_thread(move || Ok((live.digest(live.revision)?, live.leases))).await?;
@@ -326,10 +331,10 @@ impl Verifier {
         let mut bases = timeline.bases.iter().rev().take(2);
         let base = bases.rfind(|it| timeline.chain(it.revision, revision).is_some());
         let id = Point::Revision(revision).id(base.map_or(LATEST, |it| &it.id));
-        let built = self.snapshots.keys_of(&id, &wanted, &job).await?;
-        let wrong_ttls = self.recorder.count_wrong_ttls(&leases, &built).await;
-        let found = spawn_thread(move || Ok(built.digest(built.revision)?)).await?;
-        let differing = if found != expected {
+        let rebuilt = self.snapshots.keys_of(&id, &filter, &job).await?;
+        let wrong_ttls = self.recorder.count_wrong_ttls(&leases, &rebuilt).await;
+        let actual = spawn_thread(move || Ok(rebuilt.digest(rebuilt.revision)?)).await?;
+        let differing = if actual != expected {
             "its keys".to_owned()
         } else if wrong_ttls > 0 {
             format!("the TTLs of {wrong_ttls} leases")
@@ -361,7 +366,7 @@ mod tests {
             hash,
             compact_revision,
         };
-        let check = |has: (u64, u32, i64), revision: i64, expected: &str| {
+        let check = |actual: (u64, u32, i64), revision: i64, expected: &str| {
             let manifest = Manifest {
                 revision: 7,
                 content: Some(content((3, 9, 1))),
@@ -369,7 +374,7 @@ mod tests {
             };
             let seen = DataSeen {
                 revision,
-                content: Some(content(has)),
+                content: Some(content(actual)),
             };
             let difference = compare(&manifest, &seen).err().unwrap_or_default();
             assert_eq!(difference, expected);

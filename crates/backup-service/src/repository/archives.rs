@@ -128,21 +128,22 @@ impl Repository {
         checked
     }
 
-    /// Streams a backup's archive, starting at the byte offset `from`. If the read finds the
+    /// Streams a backup's archive, starting at the byte offset `offset`. If the read finds the
     /// archive damaged, the backup is marked as damaged.
     pub(crate) async fn read(
         self: &Arc<Self>,
         manifest: &Manifest,
-        from: u64,
+        offset: u64,
     ) -> Result<BoxStream<'static, Result<Bytes, StoreError>>, BackupError> {
         let manifest = &self.fetched_copy(manifest);
-        let (repository, marked) = (Arc::clone(self), manifest.clone());
-        let opened = self.store().await?.read(manifest, from).await;
-        let mut pieces = stream::iter([opened])
+        let (repository, owned_manifest) = (Arc::clone(self), manifest.clone());
+        let opened = self.store().await?.read(manifest, offset).await;
+        let mut chunks = stream::iter([opened])
             .try_flatten()
-            .try_filter(|piece| std::future::ready(!piece.is_empty()))
+            .try_filter(|chunk| std::future::ready(!chunk.is_empty()))
             .or_else(move |error| {
-                let (repository, manifest) = (Arc::clone(&repository), marked.clone());
+                let (repository, manifest) =
+                    (Arc::clone(&repository), owned_manifest.clone());
                 async move {
                     if let StoreError::Damaged(why) = &error {
                         repository
@@ -155,8 +156,8 @@ impl Repository {
             .boxed();
         // Read the first chunk before returning, because an HTTP client can get a proper error
         // response only until the stream has started.
-        match pieces.try_next().await {
-            Ok(first) => Ok(stream::iter(first.map(Ok)).chain(pieces).boxed()),
+        match chunks.try_next().await {
+            Ok(first) => Ok(stream::iter(first.map(Ok)).chain(chunks).boxed()),
             Err(StoreError::Damaged(why)) => Err(BackupError::Damaged {
                 id: manifest.id.clone(),
                 why,
@@ -169,16 +170,16 @@ impl Repository {
         self: &Arc<Self>,
         manifest: &Manifest,
     ) -> Result<KeyCounts, KeyspaceError> {
-        let mut pieces = self.read(manifest, 0).await?;
+        let mut chunks = self.read(manifest, 0).await?;
         let (parser, database) = spawn_parser(
             manifest.id.clone(),
             true,
             ReadFilter::default(),
             self.env.disk.scratch.clone(),
         );
-        while let Some(piece) = pieces.try_next().await.map_err(BackupError::from)? {
+        while let Some(chunk) = chunks.try_next().await.map_err(BackupError::from)? {
             // If the parser has stopped early, awaiting it below returns the reason.
-            let _ = parser.send(piece).await;
+            let _ = parser.send(chunk).await;
         }
         drop(parser);
         let database = database.await?;
@@ -239,12 +240,12 @@ impl Repository {
         let store = self.store().await?;
         let mut accepted = self.find_full(&store, id).await?;
         if let Some(doubt) = accepted.doubt.take() {
-            let doubted: Vec<_> = self
+            let suspect_backups: Vec<_> = self
                 .catalog()
                 .doubted_against(&doubt.better)
                 .cloned()
                 .collect();
-            for manifest in doubted {
+            for manifest in suspect_backups {
                 let edit = Edit::Accepted(manifest.id.clone());
                 self.edit_manifest(manifest, edit).await?;
             }
@@ -311,11 +312,11 @@ async fn unpack(
     file: &mut File,
     job: &Job,
 ) -> Result<(), StoreError> {
-    let (mut pieces, mut unpacker) =
+    let (mut chunks, mut unpacker) =
         (store.read(manifest, 0).await?, Unpacker::default());
-    while let Some(piece) = pieces.try_next().await? {
+    while let Some(chunk) = chunks.try_next().await? {
         job.progress();
-        file.write_all(&unpacker.unpack(&piece)?)?;
+        file.write_all(&unpacker.unpack(&chunk)?)?;
     }
     Ok(file.write_all(&unpacker.finish()?)?)
 }
@@ -336,16 +337,16 @@ async fn check(
         id: manifest.id.clone(),
         why,
     };
-    let not_read = |why: StoreError| match why {
+    let to_backup_error = |why: StoreError| match why {
         StoreError::Damaged(why) => damaged(why),
         why => why.into(),
     };
-    let mut pieces = store.read(manifest, 0).await.map_err(not_read)?;
+    let mut chunks = store.read(manifest, 0).await.map_err(to_backup_error)?;
     let mut unpacker = Unpacker::for_agents();
     // Hashing the snapshot and scanning its pages takes about as long as decompressing it, so this
     // work runs on its own thread.
     let (sender, mut receiver) = mpsc::channel::<Bytes>(1);
-    let inspected = spawn_blocking(move || {
+    let scan_task = spawn_blocking(move || {
         let (mut snapshot, mut pages) = (SnapshotSum::default(), Pages::default());
         while let Some(data) = receiver.blocking_recv() {
             if !is_snapshot_checked {
@@ -356,10 +357,10 @@ async fn check(
         (snapshot, pages)
     });
     loop {
-        let piece = pieces.try_next().await.map_err(not_read)?;
+        let chunk = chunks.try_next().await.map_err(to_backup_error)?;
         job.progress();
-        let data = match &piece {
-            Some(piece) => unpacker.unpack(piece),
+        let data = match &chunk {
+            Some(chunk) => unpacker.unpack(chunk),
             None => unpacker.finish(),
         };
         let data = Bytes::from(data.map_err(|why| damaged(why.to_string()))?);
@@ -369,12 +370,12 @@ async fn check(
         }
         // Sending fails only if the scanning thread has panicked, which awaiting it below reports.
         let _ = sender.send(data).await;
-        if piece.is_none() {
+        if chunk.is_none() {
             break;
         }
     }
     drop(sender);
-    let (snapshot, pages) = inspected
+    let (snapshot, pages) = scan_task
         .await
         .map_err(|error| StoreError::from(std::io::Error::from(error)))?;
     if !is_snapshot_checked {

@@ -82,6 +82,7 @@ impl Repository {
         }
     }
 
+    /// Protects the backup `id` from deletion until the returned guard is dropped.
     pub(crate) fn hold(&self, id: &str) -> Hold {
         let hold = Hold::from(backup_id::split(id).0);
         let holds = &mut self.state().holds;
@@ -142,12 +143,13 @@ impl Repository {
             }
             *policy = new.policy();
         });
-        let (before, after) = (self.dry_run(old.keep), self.dry_run(new.keep));
+        let (old_retention, new_retention) =
+            (self.dry_run(old.keep), self.dry_run(new.keep));
         let cost = move |catalog: &Catalog| {
-            let changed = after
+            let changed = new_retention
                 .decide(&changed, Trigger::Request)
                 .applied_to(&changed);
-            before
+            old_retention
                 .decide(catalog, Trigger::Request)
                 .applied_to(catalog)
                 .lost_in(&changed)

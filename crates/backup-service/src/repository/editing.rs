@@ -11,6 +11,7 @@ use crate::state::inventory::{Edit, Input, Sequence};
 /// listings. The write ends when the guard is dropped, which also happens if its job is cancelled.
 pub(crate) struct WriteGuard<'a> {
     repository: &'a Repository,
+    /// The sequence number that identifies the write in the inventory.
     began: Sequence,
 }
 
@@ -73,8 +74,8 @@ impl Repository {
             .locks
             .lock(LockKey::ChangeBackup(manifest.id.clone()))
             .await;
-        let known = self.catalog().get(&manifest.id).cloned();
-        let newest = match known {
+        let listed_entry = self.catalog().get(&manifest.id).cloned();
+        let newest = match listed_entry {
             Some(entry) => entry.manifest,
             // The backup was deleted meanwhile, and the write would recreate its manifest.
             None if store.read_again(&manifest).await?.is_none() => return Ok(()),

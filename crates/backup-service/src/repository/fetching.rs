@@ -336,6 +336,7 @@ impl Repository {
         catalog.listing().has_backups_listed && newest_ms < needed_after_ms
     }
 
+    /// Withdraws the need for a new backup that [`Self::needs_backup_after_sandbox`] reports.
     pub(crate) fn forget_backup_after_sandbox(&self) {
         self.change_sandboxes(|sandboxes| sandboxes.backup_needed_after_ms = None);
     }

@@ -56,11 +56,11 @@ impl Repository {
         }
     }
 
-    /// Writes a note to the store `from` that newer backups are in the store `to`. A store without
+    /// Writes a note to the store `former_url` that newer backups are in the store `next_url`. A store without
     /// any backup of this installation gets no note, because a recovery drill must only read the
     /// production store.
-    async fn forward(&self, from: &str, to: &str) {
-        let last = {
+    async fn forward(&self, former_url: &str, next_url: &str) {
+        let newest_backup = {
             let (state, current) = (self.state(), self.config());
             let backups = state
                 .inventory
@@ -69,7 +69,7 @@ impl Repository {
                 .iter()
                 .map(|entry| &entry.manifest);
             newest(backups.filter(|backup| {
-                backup.earlier_store.as_ref().unwrap_or(&current.url) == from
+                backup.earlier_store.as_ref().unwrap_or(&current.url) == former_url
                     && state
                         .history
                         .iter()
@@ -77,25 +77,27 @@ impl Repository {
             }))
             .cloned()
         };
-        let Some(last) = last else {
+        let Some(newest_backup) = newest_backup else {
             return;
         };
-        if from == default_store_url(self.env.disk.state_dir()) {
+        if former_url == default_store_url(self.env.disk.state_dir()) {
             return;
         }
         let write = async {
-            let store = self.open_fenced(from, self.settings().await?)?;
+            let store = self.open_fenced(former_url, self.settings().await?)?;
             store.look_for_directory(true, FINAL_WRITE_TIMEOUT).await?;
             Ok::<_, BackupError>(
-                store.put_forwarding(&last, &hide_url_passwords(to)).await?,
+                store
+                    .put_forwarding(&newest_backup, &hide_url_passwords(next_url))
+                    .await?,
             )
         };
         if let Ok(Ok(())) = timeout(FINAL_WRITE_TIMEOUT, write).await {
-            self.state().forwarded.insert(from.to_owned());
+            self.state().forwarded.insert(former_url.to_owned());
         } else {
-            self.state().forwarded.remove(from);
+            self.state().forwarded.remove(former_url);
             warn!(
-                store = hide_url_passwords(from),
+                store = hide_url_passwords(former_url),
                 "cannot note in the former backup store where the backups went"
             );
         }

@@ -93,10 +93,10 @@ impl Repository {
     /// Callers that arrive during a listing share the result of the next listing.
     pub(crate) async fn list(&self) -> Result<(), BackupError> {
         self.wait_for_sandbox_listings().await;
-        let asked_at = Instant::now();
+        let requested_at = Instant::now();
         let _guard = self.locks.lock(LockKey::ListBackups).await;
         if let Some(last) = &self.state().last_listing
-            && last.began_at >= asked_at
+            && last.began_at >= requested_at
         {
             return match &last.error {
                 Some(error) => Err(StoreError::Store(error.clone()).into()),
@@ -190,7 +190,7 @@ impl Repository {
         if !listing.has_backups_listed {
             return;
         }
-        let found_in = |earlier_store: Option<&String>| {
+        let content_of = |earlier_store: Option<&String>| {
             let mut manifests = listing.backups.iter().map(|entry| &entry.manifest);
             if manifests.any(|manifest| manifest.earlier_store.as_ref() == earlier_store)
             {
@@ -200,13 +200,13 @@ impl Repository {
             }
         };
         let (mut stores, current) = (self.stores(), self.config());
-        stores.note(&current.url, found_in(None), now_ms);
+        stores.note(&current.url, content_of(None), now_ms);
         for url in stores.earlier(&current.url) {
             let mut unreadable = listing.unreadable_stores.iter();
             let found = if unreadable.any(|(other, _)| *other == url) {
                 StoreContent::Unknown
             } else {
-                found_in(Some(&url))
+                content_of(Some(&url))
             };
             stores.note(&url, found, now_ms);
         }
@@ -217,11 +217,11 @@ impl Repository {
     async fn track_answers<F: Future>(&self, job: Job, listing: F) -> F::Output {
         let mut listing = Box::pin(listing);
         loop {
-            let answers = self.manifests.progress_count();
+            let responses_before = self.manifests.progress_count();
             if let Ok(output) = timeout(PROGRESS_INTERVAL, &mut listing).await {
                 return output;
             }
-            if self.manifests.progress_count() != answers {
+            if self.manifests.progress_count() != responses_before {
                 job.progress();
             }
         }
@@ -232,11 +232,13 @@ impl Repository {
     /// respond at all, waits for the listing's error.
     pub(crate) async fn list_for_client(self: &Arc<Self>) -> Result<(), BackupError> {
         let this = Arc::clone(self);
-        let heard = self.manifests.progress_count();
+        let responses_before = self.manifests.progress_count();
         let mut listing = self.env.jobs.spawn(async move { this.list().await });
         let ended = match timeout(CLIENT_TIMEOUT, &mut listing).await {
             Ok(ended) => ended,
-            Err(_) if self.manifests.progress_count() == heard => listing.await,
+            Err(_) if self.manifests.progress_count() == responses_before => {
+                listing.await
+            }
             Err(_) => {
                 self.apply(Input::CacheRead(self.store().await?.cached_manifests(&[])));
                 if self.state().inventory.listing().backups.is_empty() {
@@ -248,16 +250,16 @@ impl Repository {
         ended.unwrap_or(Err(BackupError::Crashed))
     }
 
-    /// Lists the segments, unless the last listing is more recent than `fresh_for`. Errors are
+    /// Lists the segments, unless the last listing is more recent than `max_age`. Errors are
     /// ignored while the continuous backup is disabled, because the store then need not permit
     /// listing segments.
     pub(crate) async fn list_segments(
         &self,
-        fresh_for: Duration,
+        max_age: Duration,
     ) -> Result<(), BackupError> {
         let is_fresh = || {
             let state = self.state();
-            let is_recent = |at: Instant| at.elapsed() < fresh_for;
+            let is_recent = |at: Instant| at.elapsed() < max_age;
             state.inventory.listing().has_segments_listed
                 && state.segments_listed_at.is_some_and(is_recent)
         };

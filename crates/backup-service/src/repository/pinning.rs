@@ -98,17 +98,17 @@ impl Repository {
                 .await
                 .flatten();
             let failure = result.err().map(|error| error.to_string());
-            let pause = if failure.is_some() {
+            let delay = if failure.is_some() {
                 RETRY_INTERVAL
             } else {
                 UPDATE_INTERVAL
             };
-            let earlier =
+            let previous_failure =
                 std::mem::replace(&mut self.state().pin_failure, failure.clone());
-            if let (None, Some(error)) = (earlier, failure) {
+            if let (None, Some(error)) = (previous_failure, failure) {
                 warn!(error, "cannot write or remove the file of a pin");
             }
-            let _ = timeout(pause, self.pin_added.notified()).await;
+            let _ = timeout(delay, self.pin_added.notified()).await;
         }
     }
 
@@ -137,14 +137,14 @@ impl Repository {
         written.and(removed)
     }
 
-    /// Writes or removes pin files until all are done or `within` has elapsed. After a store's
+    /// Writes or removes pin files until all are done or `time_limit` has elapsed. After a store's
     /// first error, its other files are skipped, so that a read-only earlier store does not delay
     /// the current store.
     async fn change_pin_files(
         &self,
         files: Vec<PinFile>,
         change: Change,
-        within: Duration,
+        time_limit: Duration,
         job: &Job,
     ) -> Result<(), BackupError> {
         if files.is_empty() {
@@ -155,12 +155,12 @@ impl Repository {
             .iter()
             .map(|entry| (&*entry.id, &entry.manifest))
             .collect();
-        let mut opened = None;
+        let mut opened_store = None;
         let mut failed_stores = BTreeSet::new();
         let mut result = Ok(());
         let started = Instant::now();
         for file in files {
-            if started.elapsed() > within {
+            if started.elapsed() > time_limit {
                 break;
             }
             let Some(backup) = backups.get(file.pin.backup.as_str()) else {
@@ -172,9 +172,9 @@ impl Repository {
             if is_waiting || failed_stores.contains(&backup.earlier_store) {
                 continue;
             }
-            let store = match &opened {
+            let store = match &opened_store {
                 Some(store) => store,
-                None => opened.insert(self.store().await?),
+                None => opened_store.insert(self.store().await?),
             };
             if let Err(error) = self.change_pin_file(store, backup, file, change).await {
                 failed_stores.insert(&backup.earlier_store);
@@ -246,11 +246,13 @@ impl Repository {
                 .now_ms()
                 .saturating_add(duration.as_millis().try_into().unwrap_or(u64::MAX))
         });
-        let new = BackupPin::new(&manifest.id, PinReason::Operator, ends_at_ms);
-        let is_earlier = |pin: &BackupPin| {
-            pin.backup == new.backup && pin.reason == new.reason && *pin != new
+        let new_pin = BackupPin::new(&manifest.id, PinReason::Operator, ends_at_ms);
+        let is_replaced_pin = |pin: &BackupPin| {
+            pin.backup == new_pin.backup
+                && pin.reason == new_pin.reason
+                && *pin != new_pin
         };
-        self.pin(new.clone());
+        self.pin(new_pin.clone());
         self.env.persist().await;
 
         let written = self.sync_pin_files(Job::default()).await;
@@ -258,15 +260,15 @@ impl Repository {
             return Err(BackupError::Unknown(manifest.id));
         }
         let mut notes = Vec::new();
-        if self.held_pins().is_unwritten(&new) {
-            self.held_pins().remove(is_earlier);
+        if self.held_pins().is_unwritten(&new_pin) {
+            self.held_pins().remove(is_replaced_pin);
             let cause = written
                 .err()
                 .map(|error| format!(": {error}"))
                 .unwrap_or_default();
             notes.push(format!("The store does not have the pin's file yet, so it is lost with the scheduler's state{cause}."));
         } else {
-            self.remove_pins(is_earlier).await?;
+            self.remove_pins(is_replaced_pin).await?;
         }
         Ok(Backup {
             notes,

@@ -141,11 +141,11 @@ impl SandboxCopy<'_> {
             pins.has_backup(&backup.id) || with_pin_file.contains(backup.id.as_str())
         });
         while !backups.is_empty() {
-            let wanted = self.repository.sandboxes().wanted.clone();
-            let first = backups
+            let priority_backups = self.repository.sandboxes().wanted.clone();
+            let priority_index = backups
                 .iter()
-                .position(|backup| wanted.contains(&backup.id));
-            let backup = backups.remove(first.unwrap_or(backups.len() - 1));
+                .position(|backup| priority_backups.contains(&backup.id));
+            let backup = backups.remove(priority_index.unwrap_or(backups.len() - 1));
             let started = Instant::now();
             let result = self.backup(&backup, &listed.pins).await;
             self.record(self.from.location(&backup), started, result);
@@ -183,13 +183,13 @@ impl SandboxCopy<'_> {
         if repository.sandboxes().is_excluded(&backup.id) {
             return Ok(());
         }
-        let has_arrived = is_stored(&repository.catalog(), &backup.id);
-        if !has_arrived {
+        let is_copied = is_stored(&repository.catalog(), &backup.id);
+        if !is_copied {
             self.validate_encryption(backup.is_encrypted)?;
         }
         // Copy the pins before the backup, so that retention never sees the backup without them.
         self.pins(backup, pins).await?;
-        if has_arrived {
+        if is_copied {
             return Ok(());
         }
         if let Some(directory) = self.to.directory() {

@@ -70,7 +70,7 @@ impl Repository {
         store
             .read_segments(cluster_id, segments)
             .map(move |(segment, content)| {
-                let mark = |is_damaged| {
+                let set_damaged = |is_damaged| {
                     self.record_segment_change(
                         &url,
                         cluster_id,
@@ -88,13 +88,13 @@ impl Repository {
                     StoreError::Damaged(why) => {
                         let name = segment.name();
                         warn!(name, why, "a segment is missing or damaged");
-                        mark(true);
+                        set_damaged(true);
                         BackupError::DamagedSegment { name, why }
                     }
                     why => why.into(),
                 });
                 if segment.is_damaged && batch.is_ok() {
-                    mark(false);
+                    set_damaged(false);
                 }
                 (segment, batch)
             })

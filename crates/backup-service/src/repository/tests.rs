@@ -65,18 +65,18 @@ async fn a_backup_that_ends_during_a_look_is_listed() {
     let state = tempfile::tempdir().unwrap();
     let view = samples::healthy_view();
     let backups = backups(state.path(), view);
-    let begun = backups
+    let running_backup = backups
         .full
         .reserve("alice", &Job::default())
         .unwrap()
         .backup;
     let listing_lock = backups.repository.locks.lock(LockKey::ListBackups).await;
-    let ends = async {
-        backups.full.forget(&begun.id);
+    let finish_backup = async {
+        backups.full.forget(&running_backup.id);
         drop(listing_lock);
     };
-    let (list, ()) = tokio::join!(biased; backups.backup_list(), ends);
-    assert_eq!(list.unwrap().backups, [begun]);
+    let (list, ()) = tokio::join!(biased; backups.backup_list(), finish_backup);
+    assert_eq!(list.unwrap().backups, [running_backup]);
 }
 
 #[tokio::test]
@@ -99,7 +99,7 @@ async fn an_earlier_listing_does_not_undo_an_acceptance() {
     write(&store, 1, Manifest { doubt, ..manifest }).await;
     let stale = repository.manifests().await;
     let id = stale[1].id.clone();
-    let is_doubted = || {
+    let is_suspect = || {
         repository
             .catalog()
             .get(&id)
@@ -108,12 +108,12 @@ async fn an_earlier_listing_does_not_undo_an_acceptance() {
             .doubt
             .is_some()
     };
-    assert!(is_doubted());
+    assert!(is_suspect());
 
     during_listing(repository, stale, Box::pin(repository.accept(&id)))
         .await
         .unwrap();
-    assert!(!is_doubted());
+    assert!(!is_suspect());
 }
 
 #[tokio::test]

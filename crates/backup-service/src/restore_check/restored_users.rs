@@ -169,8 +169,10 @@ impl RestoredUsers {
         is_own: bool,
         job: &Job,
     ) -> Result<(), BackupError> {
-        let unknown = |why| BackupError::UsersUnknown("the backup", why);
-        let backup = backup.as_ref().map_err(|why| unknown(why.clone()))?;
+        let unreadable_backup = |why| BackupError::UsersUnknown("the backup", why);
+        let backup = backup
+            .as_ref()
+            .map_err(|why| unreadable_backup(why.clone()))?;
         if backup.has_only_root() {
             // If the backup has only `root`, the cluster usually has no other user either. Listing
             // its users then avoids taking a snapshot.
@@ -183,21 +185,24 @@ impl RestoredUsers {
         // A cluster with only `root` may be a service that is being rebuilt, whose restore is
         // allowed. It may also be a cluster whose last client user was removed on purpose, which is
         // assumed if the backup is its own or a client role is left.
-        let may_have_locked_out =
+        let may_have_revoked_access =
             !backup.has_only_root() && (is_own || current.has_client_roles());
-        if current.has_only_root() && !may_have_locked_out {
+        if current.has_only_root() && !may_have_revoked_access {
             return Ok(());
         }
         // A `root` password that the scheduler manages need not be compared, because the scheduler
         // sets it again as soon as the restored cluster serves.
         let compares_root = !self.env.view().etcd.has_managed_root_password;
-        let extra = backup
+        let extra_access = backup
             .access_beyond(&current, compares_root)
-            .map_err(|why| unknown(why.to_string()))?;
-        if extra.is_empty() {
+            .map_err(|why| unreadable_backup(why.to_string()))?;
+        if extra_access.is_empty() {
             return Ok(());
         }
-        Err(BackupError::GivesAccess(name_some(&extra, extra.len())))
+        Err(BackupError::GivesAccess(name_some(
+            &extra_access,
+            extra_access.len(),
+        )))
     }
 
     fn wants_authentication(&self) -> bool {
@@ -236,7 +241,7 @@ impl RestoredUsers {
         }
         let members = &view.members.reachable;
         for member in members {
-            let asked = async {
+            let request = async {
                 let client = self
                     .env
                     .cluster
@@ -244,7 +249,7 @@ impl RestoredUsers {
                     .await?;
                 client.authentication().await
             };
-            match asked.await {
+            match request.await {
                 Ok(status) => return status.is_enabled,
                 Err(EtcdError::Permission { .. }) => return true,
                 Err(_) => {}
@@ -321,14 +326,14 @@ impl RestoredUsers {
     /// read: `backup.restore_from`, or a backup that was streamed directly to the executors. Never
     /// returns.
     pub(crate) async fn announce_users_after_restores(&self) {
-        let starts_unread = |view: &ClusterView| {
+        let starts_from_unread_snapshot = |view: &ClusterView| {
             !view.is_formed
                 && (view.etcd.bootstraps_from_snapshot
                     || self.env.state().restore.is_source_unread)
         };
         let serves = |view: &ClusterView| view.is_formed && view.members.is_any_healthy;
         loop {
-            self.env.wait_for_view(starts_unread).await;
+            self.env.wait_for_view(starts_from_unread_snapshot).await;
             self.set_source_unread(false);
             loop {
                 let view = self.env.wait_for_view(serves).await;

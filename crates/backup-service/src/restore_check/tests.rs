@@ -79,10 +79,12 @@ async fn damaged_and_strange_archives_are_refused() {
         gzip.write_all(&vec![0; length]).unwrap();
         gzip.finish().unwrap()
     };
-    let outside = packed("../etcd_snapshot.db", 9);
-    check(&outside, "checksum").await;
+    let escaping_archive = packed("../etcd_snapshot.db", 9);
+    check(&escaping_archive, "checksum").await;
     let mut unpacker = etcd_backup::unpacking::Unpacker::for_agents();
-    let unpacked = unpacker.unpack(&outside).and_then(|_| unpacker.finish());
+    let unpacked = unpacker
+        .unpack(&escaping_archive)
+        .and_then(|_| unpacker.finish());
     assert!(unpacked.unwrap_err().to_string().contains("begins with"));
     // A small archive that decompresses to 100 MB.
     check(&packed("etcd_snapshot.db", 100 << 20), "checksum").await;
@@ -173,8 +175,8 @@ fn data_that_the_service_cannot_use() {
         assert_eq!(error.is_empty(), expected.is_empty(), "{error}");
         assert!(expected.iter().all(|it| error.contains(it)), "{error}");
     };
-    let both = ["200 MB", "100 MB", "Set etcd.quota to more than 200"];
-    check(database(large, 0, false), &with_quota(100), &both);
+    let quota_hints = ["200 MB", "100 MB", "Set etcd.quota to more than 200"];
+    check(database(large, 0, false), &with_quota(100), &quota_hints);
     check(database(large, 0, false), &with_quota(201), &[]);
     // Free pages do not count against the quota, because a defragmentation removes them.
     check(database(small, large - small, false), &with_quota(100), &[]);
@@ -249,25 +251,25 @@ async fn check_fallback_from_damaged_backups(credentials: &str) {
             settings.credentials = Some(file.display().to_string())
         });
     }
-    let all = write_good_backups(&backups, 4).await;
+    let manifests = write_good_backups(&backups, 4).await;
     let store = backups.repository.store().await.unwrap();
     let file = |damaged: &Manifest| store.location(damaged);
-    fs::remove_file(file(&all[1])).unwrap();
-    for damaged in &all[2..] {
+    fs::remove_file(file(&manifests[1])).unwrap();
+    for damaged in &manifests[2..] {
         let archive = fs::read(file(damaged)).unwrap();
         fs::write(file(damaged), &archive[..archive.len() / 2]).unwrap();
     }
     let refused = backups
-        .prepare_restore(&all[3].id, false, false, &|_| {})
+        .prepare_restore(&manifests[3].id, false, false, &|_| {})
         .await;
     let refused = refused.unwrap_err().to_string();
-    assert!(refused.contains(&all[3].id), "{refused}");
+    assert!(refused.contains(&manifests[3].id), "{refused}");
     // The two preceding backups are damaged too. The error names the newest intact backup, so that
     // the operator need not try them one by one.
-    let next = format!("To restore it, type `restore {}`", all[0].id);
+    let next = format!("To restore it, type `restore {}`", manifests[0].id);
     assert!(refused.ends_with(&next), "{refused}");
     let begins = What::RestoreBegins {
-        id: all[0].id.clone(),
+        id: manifests[0].id.clone(),
     };
     let is_announced = || backups.host.events().contains(&begins);
     assert!(!is_announced());
@@ -275,7 +277,7 @@ async fn check_fallback_from_damaged_backups(credentials: &str) {
         .prepare_restore(LATEST, false, false, &|_| {})
         .await
         .unwrap();
-    assert_eq!(source.id, all[0].id);
+    assert_eq!(source.id, manifests[0].id);
     assert!(is_announced());
     // A warning shows the damage to operators.
     let warnings = backups.warnings().join("; ");
@@ -290,13 +292,13 @@ async fn check_fallback_from_damaged_backups(credentials: &str) {
     assert!(
         !backups
             .repository
-            .is_damaged(&all[0], &Job::default())
+            .is_damaged(&manifests[0], &Job::default())
             .await
     );
     assert!(
         backups
             .repository
-            .is_damaged(&all[3], &Job::default())
+            .is_damaged(&manifests[3], &Job::default())
             .await
     );
 }
@@ -420,13 +422,13 @@ async fn unreadable_leases_need_a_choice_unless_the_quorum_is_lost() {
             users: None,
             has_chosen_leases,
         };
-        let (of_file, dry_run, real_run) = tokio::join!(
+        let (upload_check, dry_run, real_run) = tokio::join!(
             backups.restore.check_upload(upload(), choices),
             backups.restore.check_stored(&id, choices),
             backups.prepare_restore(&request, false, false, &|_| {}),
         );
         for refusal in [
-            of_file.err().map(|why| why.to_string()),
+            upload_check.err().map(|why| why.to_string()),
             dry_run.err().map(|why| why.to_string()),
             real_run.err().map(|why| why.to_string()),
         ] {

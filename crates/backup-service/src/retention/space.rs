@@ -25,11 +25,11 @@ impl Retention {
             return Ok(());
         }
         self.delete_old(claim.trigger(), job).await;
-        let Err(mut full) = self.check_space(store, bytes).await else {
+        let Err(mut space_error) = self.check_space(store, bytes).await else {
             return Ok(());
         };
-        let Some(request) = self.request_for(&full, claim) else {
-            return Err(full);
+        let Some(request) = self.request_for(&space_error, claim) else {
+            return Err(space_error);
         };
 
         let url = self.repository.config().url.clone();
@@ -45,10 +45,10 @@ impl Retention {
             }
             match self.check_space(store, bytes).await {
                 Ok(()) => return Ok(()),
-                Err(error) => full = error,
+                Err(error) => space_error = error,
             }
         }
-        Err(full)
+        Err(space_error)
     }
 
     /// Checks, without deleting anything, that [`Self::make_space`] would succeed while the backup
@@ -60,19 +60,19 @@ impl Retention {
         claim: SpaceClaim,
         source: Option<&str>,
     ) -> Result<(), BackupError> {
-        let Err(full) = self.check_space(store, bytes).await else {
+        let Err(space_error) = self.check_space(store, bytes).await else {
             return Ok(());
         };
         if self.repository.ensure_listed().await.is_err() {
-            return Err(full);
+            return Err(space_error);
         }
         let decision = self.repository.decide(Requests {
-            delete: self.request_for(&full, claim),
+            delete: self.request_for(&space_error, claim),
             in_use: needed_by_restore(source),
             ..Requests::default()
         });
         if decision.deletes_nothing() {
-            return Err(full);
+            return Err(space_error);
         }
         Ok(())
     }

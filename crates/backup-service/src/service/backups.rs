@@ -21,7 +21,7 @@ impl BackupService {
     /// default schedule is interrupted first, and overdue jobs are cancelled.
     pub async fn create(
         &self,
-        by: &str,
+        requested_by: &str,
         label: Option<String>,
     ) -> Result<RunningBackup, BackupError> {
         self.full.preempt().await;
@@ -29,7 +29,7 @@ impl BackupService {
         self.full.submit(BackupRequest {
             parent: self.env.operator_request(self.env.now_ms()),
             label,
-            ..BackupRequest::regular(by)
+            ..BackupRequest::regular(requested_by)
         })
     }
 
@@ -73,20 +73,20 @@ impl BackupService {
     pub async fn import(
         &self,
         upload: Upload,
-        by: &str,
+        requested_by: &str,
         is_plain_copy: bool,
     ) -> Result<Backup, BackupError> {
-        self.full.import(upload, by, is_plain_copy).await
+        self.full.import(upload, requested_by, is_plain_copy).await
     }
 
     /// Starts downloading the snapshot at `url` in the background, and stores it as a backup.
     pub async fn import_from_url(
         &self,
         url: &str,
-        by: &str,
+        requested_by: &str,
     ) -> Result<Backup, BackupError> {
         self.full.preempt().await;
-        self.full.fetch(url, by)
+        self.full.fetch(url, requested_by)
     }
 
     /// Stores the database that was uploaded from a member's volume as a safety backup, reads the
@@ -190,14 +190,14 @@ impl BackupService {
         self.snapshots.find(id, &Job::default()).await
     }
 
-    /// Streams an archive, starting at the byte offset `from`. If the archive turns out to be
+    /// Streams an archive, starting at the byte offset `offset`. If the archive turns out to be
     /// damaged, the backup is marked as damaged.
     pub async fn read_archive(
         &self,
         manifest: &Manifest,
-        from: u64,
+        offset: u64,
     ) -> Result<BoxStream<'static, Result<Bytes, StoreError>>, BackupError> {
-        self.repository.read(manifest, from).await
+        self.repository.read(manifest, offset).await
     }
 
     /// Whether the checksum of the snapshot inside this archive has already been checked, so that a

@@ -20,31 +20,31 @@ impl BackupService {
     pub async fn backup_keys(
         &self,
         id: &str,
-        wanted: &ReadFilter,
+        filter: &ReadFilter,
         job: &Job,
     ) -> Result<Database, KeyspaceError> {
-        self.snapshots.keys_of(id, wanted, job).await
+        self.snapshots.keys_of(id, filter, job).await
     }
 
     /// Reads the cluster's keys from a new snapshot, which includes every write that was
     /// acknowledged before the call.
     pub async fn current_keys(
         &self,
-        wanted: &ReadFilter,
+        filter: &ReadFilter,
         job: &Job,
     ) -> Result<Database, KeyspaceError> {
-        Ok(self.keys.read_current_keys(wanted, job).await?.0)
+        Ok(self.keys.read_current_keys(filter, job).await?.0)
     }
 
     /// Sends the recorded changes of the wanted keys since a time, the newest first, until the receiver is dropped.
     pub async fn key_history(
         &self,
-        wanted: &ReadFilter,
+        filter: &ReadFilter,
         since_ms: u64,
         job: &Job,
         lines: mpsc::Sender<KeyLine>,
     ) -> Result<(), BackupError> {
-        self.snapshots.history(wanted, since_ms, job, lines).await
+        self.snapshots.history(filter, since_ms, job, lines).await
     }
 
     /// Measures how much database space the keys under `prefix` use.
@@ -97,17 +97,19 @@ impl BackupService {
     pub async fn begin_prefix_restore(
         &self,
         order: PrefixOrder,
-        by: &str,
+        requested_by: &str,
     ) -> Result<PartialRestore, KeyspaceError> {
-        self.prefix_restore.begin_partial_restore(order, by).await
+        self.prefix_restore
+            .begin_partial_restore(order, requested_by)
+            .await
     }
 
     /// Stops the prefix restore, or dismisses its failure.
     pub async fn stop_prefix_restore(
         &self,
-        by: &str,
+        requested_by: &str,
     ) -> Result<PartialRestore, KeyspaceError> {
-        self.prefix_restore.stop_partial_restore(by).await
+        self.prefix_restore.stop_partial_restore(requested_by).await
     }
 
     /// Lets a running prefix restore record which of its keys clients have deleted, before a

@@ -47,19 +47,24 @@ impl BackupService {
         self.restore.check_can_save(source, must_save).await
     }
 
-    /// Checks and pins the source backup of a restore that has begun. `announce` is called with
+    /// Checks and pins the source backup of a restore that has begun. `on_candidate` is called with
     /// each backup that `request` may resolve to before that backup is read, so that the members
     /// can download it while it is being checked.
     pub async fn prepare_restore(
         &self,
         request: &str,
         must_save: bool,
-        without_saving: bool,
-        announce: &(dyn Fn(RestoreCandidate) + Sync),
+        without_saving_current_data: bool,
+        on_candidate: &(dyn Fn(RestoreCandidate) + Sync),
     ) -> Result<RestoreCandidate, BackupError> {
         let check = |job| {
-            self.restore
-                .check_source(request, must_save, without_saving, announce, job)
+            self.restore.check_source(
+                request,
+                must_save,
+                without_saving_current_data,
+                on_candidate,
+                job,
+            )
         };
         self.env
             .jobs

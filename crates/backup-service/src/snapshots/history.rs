@@ -26,7 +26,7 @@ impl Snapshots {
     /// early if the receiver is dropped.
     pub(crate) async fn history(
         &self,
-        wanted: &ReadFilter,
+        filter: &ReadFilter,
         since_ms: u64,
         job: &Job,
         lines: mpsc::Sender<KeyLine>,
@@ -58,20 +58,21 @@ impl Snapshots {
             segments.sort_by_key(|it| std::cmp::Reverse(it.last));
             // The oldest revision covered so far, and a time before that revision. It is used to
             // detect gaps between segments.
-            let mut reached = timeline.head.map(|it| (it.revision + 1, it.until_ms));
+            let mut oldest_covered =
+                timeline.head.map(|it| (it.revision + 1, it.until_ms));
             let mut batches = pin!(self.repository.batches(&store, cluster_id, segments));
             while let Some((segment, batch)) = batches.next().await {
                 job.set_step(format!("reading the changes of {}", utc(segment.until_ms)));
-                let (next, next_ms) =
-                    reached.unwrap_or((segment.last + 1, segment.until_ms));
-                let mut found = Vec::new();
-                if segment.last + 1 < next {
+                let (oldest_revision, oldest_ms) =
+                    oldest_covered.unwrap_or((segment.last + 1, segment.until_ms));
+                let mut gaps = Vec::new();
+                if segment.last + 1 < oldest_revision {
                     let cause = "no segment has them, or it needs another AGE_SECRET_KEY";
-                    found.push(gap(
+                    gaps.push(gap(
                         segment.last + 1,
-                        next - 1,
+                        oldest_revision - 1,
                         segment.until_ms,
-                        next_ms,
+                        oldest_ms,
                         cause,
                     ));
                 }
@@ -85,26 +86,29 @@ impl Snapshots {
                             until_ms,
                             ..
                         } = segment;
-                        found.push(gap(first, last, from_ms, until_ms, &why.to_string()));
+                        gaps.push(gap(first, last, from_ms, until_ms, &why.to_string()));
                         Vec::new()
                     }
                     Err(why) => return Err(why),
                 };
                 let changes = changes.iter().rev();
                 let changes = changes.filter(|it| {
-                    it.revision < next && (since_ms..forked_ms).contains(&it.seen_ms)
+                    it.revision < oldest_revision
+                        && (since_ms..forked_ms).contains(&it.seen_ms)
                 });
                 let changes = changes
-                    .flat_map(|it| it.of_keys(wanted))
+                    .flat_map(|it| it.of_keys(filter))
                     .map(KeyLine::History);
                 let lines_of_segment: Box<dyn Iterator<Item = KeyLine> + Send> =
-                    Box::new(found.into_iter().chain(changes));
+                    Box::new(gaps.into_iter().chain(changes));
                 for line in lines_of_segment {
                     if lines.send(line).await.is_err() {
                         return Ok(());
                     }
                 }
-                reached = Some((next, next_ms).min((segment.first, segment.from_ms)));
+                oldest_covered = Some(
+                    (oldest_revision, oldest_ms).min((segment.first, segment.from_ms)),
+                );
             }
         }
         Ok(())

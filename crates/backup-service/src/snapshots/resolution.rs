@@ -122,13 +122,13 @@ impl Snapshots {
         store: &Store,
         target: &catalog::Target,
     ) -> Result<Latest, BackupError> {
-        let named = match &target.backup {
+        let named_backup = match &target.backup {
             Some(id) => Some(self.repository.find_full(store, id).await?),
             None => None,
         };
-        if let (Some(named), None) = (&named, target.point) {
+        if let (Some(named_backup), None) = (&named_backup, target.point) {
             return Ok(Latest {
-                point: named.clone().into(),
+                point: named_backup.clone().into(),
                 skipped: Vec::new(),
                 notes: Vec::new(),
             });
@@ -150,7 +150,7 @@ impl Snapshots {
         let mut chosen = match target.point {
             None => self.repository.query(Catalog::latest).await??,
             Some(point) => {
-                let located = catalog.locate(named.as_ref(), point)?;
+                let located = catalog.locate(named_backup.as_ref(), point)?;
                 let revision = match point {
                     Point::Revision(revision) => revision,
                     Point::Time(at_ms) => {

@@ -27,6 +27,7 @@ pub(crate) enum Scope {
     Segments,
 }
 
+/// An event that changes the inventory.
 #[derive(Clone, Debug)]
 pub(crate) enum Input {
     /// A listing has begun. It supersedes any unfinished listing of the same scope, whose result is
@@ -294,8 +295,8 @@ impl Contents {
     fn edit(&mut self, edit: &Edit, now_ms: u64) {
         match edit {
             Edit::Added(added) => {
-                let known = self.listing.backups.iter();
-                let mut manifests: Vec<Manifest> = known
+                let listed_backups = self.listing.backups.iter();
+                let mut manifests: Vec<Manifest> = listed_backups
                     .filter(|entry| *entry.id != added.id)
                     .map(|entry| entry.manifest.clone())
                     .collect();
@@ -329,10 +330,10 @@ impl Contents {
             SegmentChange::Stored(segment) => {
                 self.damaged_segments
                     .remove(&segment_path(timeline, segment));
-                let known = timelines.entry(timeline.clone()).or_default();
-                match known.binary_search_by_key(&identity(segment), identity) {
-                    Ok(index) => known[index] = *segment,
-                    Err(index) => known.insert(index, *segment),
+                let listed_segments = timelines.entry(timeline.clone()).or_default();
+                match listed_segments.binary_search_by_key(&identity(segment), identity) {
+                    Ok(index) => listed_segments[index] = *segment,
+                    Err(index) => listed_segments.insert(index, *segment),
                 }
             }
             SegmentChange::Read {
@@ -347,17 +348,18 @@ impl Contents {
                 }
                 // Update only a segment that is still listed, so that reading a segment which was
                 // deleted meanwhile does not add it again.
-                if let Some(known) = timelines.get_mut(timeline)
+                if let Some(listed_segments) = timelines.get_mut(timeline)
                     && let Ok(index) =
-                        known.binary_search_by_key(&identity(segment), identity)
+                        listed_segments.binary_search_by_key(&identity(segment), identity)
                 {
-                    known[index].is_damaged = *is_damaged;
+                    listed_segments[index].is_damaged = *is_damaged;
                 }
             }
             SegmentChange::Deleted(segments) => {
                 let deleted: BTreeSet<Segment> = segments.iter().map(identity).collect();
-                if let Some(known) = timelines.get_mut(timeline) {
-                    known.retain(|segment| !deleted.contains(&identity(segment)));
+                if let Some(listed_segments) = timelines.get_mut(timeline) {
+                    listed_segments
+                        .retain(|segment| !deleted.contains(&identity(segment)));
                 }
             }
         }
@@ -372,12 +374,13 @@ impl Contents {
     /// Replaces the known segments with the result of a listing. Damage marks are kept for the
     /// segments that are still listed, and dropped for all others.
     fn set_segments(&mut self, listed: BTreeMap<String, Vec<Segment>>) {
-        let mut marked = std::mem::take(&mut self.damaged_segments);
+        let mut damaged_paths = std::mem::take(&mut self.damaged_segments);
         let mut timelines = BTreeMap::new();
         for (timeline, mut segments) in listed {
             for segment in &mut segments {
-                if !marked.is_empty()
-                    && let Some(path) = marked.take(&segment_path(&timeline, segment))
+                if !damaged_paths.is_empty()
+                    && let Some(path) =
+                        damaged_paths.take(&segment_path(&timeline, segment))
                 {
                     segment.is_damaged = true;
                     self.damaged_segments.insert(path);

@@ -56,7 +56,10 @@ pub struct PersistedState {
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Continuous {
+    /// The last comparison of the continuous backup with the live cluster, with the ID of the
+    /// backup whose verification included it.
     pub(crate) verified: Option<(String, VerifiedMoment)>,
+    /// The paths of the segments whose last read failed.
     pub(crate) damaged: BTreeSet<String>,
     #[serde(flatten)]
     pub(crate) progress: Progress,

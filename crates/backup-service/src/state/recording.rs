@@ -41,7 +41,9 @@ pub(crate) struct Progress {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Skip {
     pub(crate) cluster_id: String,
+    /// The position just before the first skipped revision.
     pub(crate) after: Head,
+    /// The position of the last skipped revision.
     pub(crate) until: Head,
     /// How many more attempts may be made to backfill these revisions. 0 once the backfill is done
     /// or impossible.

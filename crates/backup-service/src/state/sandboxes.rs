@@ -94,6 +94,7 @@ pub(crate) struct SandboxFetch {
     pub(crate) with_copied_pins: BTreeSet<String>,
 }
 
+/// How far the fetch from one sandbox has come.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
     Untried,
@@ -126,11 +127,11 @@ impl SandboxFetch {
         let is_gone = self
             .absent_since_ms
             .is_some_and(|since_ms| now_ms >= since_ms + GONE_AFTER_MS);
-        let is_late = self
+        let has_timed_out = self
             .store
             .left_at_ms
             .is_some_and(|at_ms| now_ms >= at_ms + GIVEN_UP_AFTER_MS);
-        self.phase == Phase::AwaitingRetry && (is_gone || is_late)
+        self.phase == Phase::AwaitingRetry && (is_gone || has_timed_out)
     }
 }
 
@@ -292,15 +293,15 @@ impl Sandboxes {
             return None;
         }
         let ids = Vec::from_iter(ids);
-        let what = if ids.is_empty() {
+        let subject = if ids.is_empty() {
             "The last files".to_owned()
         } else {
             format!("Backups {}", name_some(&ids, ids.len()))
         };
-        let until =
+        let deadline =
             etcd_backup::catalog::utc(left_at_ms.unwrap_or_default() + GIVEN_UP_AFTER_MS);
         Some(Warning::NotFetched(format!(
-            "{what} cannot be fetched from an earlier scheduler's sandbox. {}. The scheduler tries until {until}",
+            "{subject} cannot be fetched from an earlier scheduler's sandbox. {}. The scheduler tries until {deadline}",
             failures.join(". ")
         )))
     }

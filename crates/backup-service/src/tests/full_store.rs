@@ -11,7 +11,7 @@ use crate::full::RetentionMode;
 
 /// Writes five backups of 1 MB. Returns their IDs.
 pub(super) async fn fill(service: &Service) -> Vec<String> {
-    let context = &service.backups.env;
+    let env = &service.backups.env;
     let store = service.backups.repository.store().await.unwrap();
     let mut data = vec![0; 1 << 20];
     aws_lc_rs::rand::fill(&mut data).unwrap();
@@ -20,7 +20,7 @@ pub(super) async fn fill(service: &Service) -> Vec<String> {
         let begun_at_ms = samples::NOW_MS + second * 1000;
         let manifest = Manifest {
             id: etcd_backup::store::id(begun_at_ms),
-            cluster_id: context.cluster_id(),
+            cluster_id: env.cluster_id(),
             begun_at_ms,
             ..Manifest::default()
         };
@@ -39,14 +39,14 @@ async fn service_with_space(
     etcd: &Etcd,
     state: &TempDir,
     megabytes: u64,
-    is_own_disk: bool,
+    is_default_store: bool,
 ) -> Service {
     let mut service = Service::new(etcd, state, 60 * MINUTE).await;
     let options = &mut service.options;
     options.scheduler.state_dir = state.path().to_owned();
     options.scheduler.disk.0 = 128 + megabytes;
     options.backup.verify = false;
-    if is_own_disk {
+    if is_default_store {
         options.backup.store = None;
         std::fs::create_dir(state.path().join("backups")).unwrap();
     }
@@ -57,11 +57,11 @@ async fn service_with_space(
 #[tokio::test]
 async fn no_pin_ends_for_space_and_the_failure_names_the_deletion() {
     let etcd = Etcd::start("ours").await;
-    for is_own_disk in [false, true] {
+    for is_default_store in [false, true] {
         let state = tempfile::tempdir().unwrap();
-        let service = service_with_space(&etcd, &state, 4, is_own_disk).await;
-        let (backups, old) = (&service.backups, fill(&service).await);
-        for id in &old {
+        let service = service_with_space(&etcd, &state, 4, is_default_store).await;
+        let (backups, old_ids) = (&service.backups, fill(&service).await);
+        for id in &old_ids {
             backups.repository.pin_restore_source(id);
         }
         let running = backups
@@ -72,7 +72,7 @@ async fn no_pin_ends_for_space_and_the_failure_names_the_deletion() {
             running.result().await,
             Err(BackupError::DiskLimit { .. })
         ));
-        assert_eq!(service.ids(), old);
+        assert_eq!(service.ids(), old_ids);
         assert!(backups.warnings()[0].contains("`backup delete ID`"));
     }
 }
@@ -81,8 +81,8 @@ async fn no_pin_ends_for_space_and_the_failure_names_the_deletion() {
 async fn the_default_store_gives_up_its_oldest_unpinned_backup_but_not_to_the_schedule() {
     let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
     let service = service_with_space(&etcd, &state, 4, true).await;
-    let (backups, old) = (&service.backups, fill(&service).await);
-    backups.repository.pin_restore_source(&old[0]);
+    let (backups, old_ids) = (&service.backups, fill(&service).await);
+    backups.repository.pin_restore_source(&old_ids[0]);
     let back_up = async |trigger, retention| {
         let request = BackupRequest {
             trigger,
@@ -110,33 +110,36 @@ async fn the_default_store_gives_up_its_oldest_unpinned_backup_but_not_to_the_sc
             Err(BackupError::DiskLimit { .. })
         ));
     }
-    assert_eq!(service.ids(), old);
+    assert_eq!(service.ids(), old_ids);
 
     let new = back_up(Trigger::Request, RetentionMode::WhenFull)
         .await
         .unwrap()
         .manifest
         .id;
-    assert_eq!(service.ids(), [&old[..1], &old[3..], &[new]].concat());
+    assert_eq!(
+        service.ids(),
+        [&old_ids[..1], &old_ids[3..], &[new]].concat()
+    );
 }
 
 #[tokio::test]
 async fn a_restore_does_not_count_on_the_space_of_its_source() {
     let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
     let service = service_with_space(&etcd, &state, 4, false).await;
-    let (backups, old) = (&service.backups, fill(&service).await);
+    let (backups, old_ids) = (&service.backups, fill(&service).await);
     // With an empty database, the safety backup itself needs no space.
     backups
         .cluster
         .edit_view(|view| view.members.file_bytes = 0);
     // Pin the two oldest backups, so that only the third is expired and unpinned.
-    for id in &old[..2] {
+    for id in &old_ids[..2] {
         backups.repository.pin_restore_source(id);
     }
     let check = |source| Box::pin(backups.restore.check_can_save(Some(source), true));
-    let point = format!("{}_r7", old[2]);
-    check(old[4].as_str()).await.unwrap();
-    for source in [&old[2], &point] {
+    let point = format!("{}_r7", old_ids[2]);
+    check(old_ids[4].as_str()).await.unwrap();
+    for source in [&old_ids[2], &point] {
         let refused = check(source.as_str()).await;
         assert!(
             matches!(refused, Err(BackupError::NoSpaceForSafetyBackup { .. })),
@@ -149,39 +152,42 @@ async fn a_restore_does_not_count_on_the_space_of_its_source() {
 async fn expired_backups_give_way_to_a_safety_upload_but_not_to_an_import() {
     let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
     let service = service_with_space(&etcd, &state, 4, false).await;
-    let (backups, old) = (&service.backups, fill(&service).await);
+    let (backups, old_ids) = (&service.backups, fill(&service).await);
     backups.repository.ensure_listed().await.unwrap();
-    let whole = database(30, 10, false);
+    let snapshot = database(30, 10, false);
     let upload = |data: &[u8]| Upload {
         data: stream::iter([Ok(Bytes::copy_from_slice(data))]).boxed(),
         length: None,
     };
-    let truncated = &whole[..whole.len() / 2];
+    let truncated = &snapshot[..snapshot.len() / 2];
 
     let refused = Box::pin(backups.full.import(upload(truncated), "alice", false)).await;
-    assert_eq!(service.ids(), old);
+    assert_eq!(service.ids(), old_ids);
     assert!(matches!(refused, Err(BackupError::DiskLimit { .. })));
     let refused = Box::pin(backups.full.inspect(upload(truncated))).await;
     assert!(matches!(refused, Err(BackupError::DiskLimit { .. })));
 
     let volume = samples::volume_upload(ClusterId(1), None);
-    backups.store_volume(volume, upload(&whole)).await.unwrap();
+    backups
+        .store_volume(volume, upload(&snapshot))
+        .await
+        .unwrap();
     let ids = service.ids();
-    assert_eq!((ids.len(), &ids[..2]), (3, &old[3..]));
+    assert_eq!((ids.len(), &ids[..2]), (3, &old_ids[3..]));
 }
 
 #[tokio::test]
 async fn a_full_store_deletes_what_has_expired() {
     let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
     let service = service_with_space(&etcd, &state, 4, false).await;
-    let old = fill(&service).await;
+    let old_ids = fill(&service).await;
     let request = BackupRequest {
         retention: RetentionMode::WhenFull,
         ..BackupRequest::regular("alice")
     };
     let running = service.backups.full.submit(request).unwrap();
     let new = running.result().await.unwrap().manifest.id;
-    assert_eq!(service.ids(), [&old[3..], &[new]].concat());
+    assert_eq!(service.ids(), [&old_ids[3..], &[new]].concat());
 }
 
 #[tokio::test]
@@ -215,8 +221,8 @@ async fn a_restore_names_the_backups_to_delete_unless_the_cluster_is_down_or_non
  {
     let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
     let service = service_with_space(&etcd, &state, 5, true).await;
-    let (backups, old) = (&service.backups, fill(&service).await);
-    for id in &old[..3] {
+    let (backups, old_ids) = (&service.backups, fill(&service).await);
+    for id in &old_ids[..3] {
         backups.repository.pin_restore_source(id);
     }
     let set_database = |megabytes: u64| {
@@ -229,11 +235,11 @@ async fn a_restore_names_the_backups_to_delete_unless_the_cluster_is_down_or_non
             .cluster
             .edit_view(|view| view.members.is_any_healthy = is_healthy)
     };
-    let check = || Box::pin(backups.restore.check_can_save(Some(&old[4]), false));
+    let check = || Box::pin(backups.restore.check_can_save(Some(&old_ids[4]), false));
 
     set_database(1);
     let refusal = check().await.unwrap_err().to_string();
-    let (unpinned, pinned) = (&old[3], &old[2]);
+    let (unpinned, pinned) = (&old_ids[3], &old_ids[2]);
     assert!(
         refusal.contains(&format!("`backup delete ID` for {unpinned}, {pinned}. Before that, keep a copy of {pinned} with")),
         "{refusal}"

@@ -22,8 +22,8 @@ async fn the_users_of_a_backup_get_a_revision_above_that_of_all_jwts() {
         let request = with_user_choice(&backup, choice);
         let source = backups.prepare_restore(&request, false, false, &|_| {});
         let id = Box::pin(source).await.unwrap().id;
-        let wanted = ReadFilter::default();
-        let database = backups.snapshots.keys_of(&id, &wanted, &job).await;
+        let filter = ReadFilter::default();
+        let database = backups.snapshots.keys_of(&id, &filter, &job).await;
         let users = database.unwrap().auth;
         (
             users.user_names().join(" "),

@@ -19,7 +19,7 @@ async fn empty_backups_from_a_store_that_looked_empty_do_not_displace_the_one_wi
 {
     let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
     let service = Service::new(&etcd, &store, Duration::ZERO).await;
-    let (backups, away) = (&service.backups, store.path().join("away"));
+    let (backups, moved_folder) = (&service.backups, store.path().join("away"));
     etcdctl(&etcd, &["put", "key", "value"]);
     let good = back_up(&service).await;
     let folder = store
@@ -28,7 +28,7 @@ async fn empty_backups_from_a_store_that_looked_empty_do_not_displace_the_one_wi
         .join(backups.env.cluster_id())
         .join(&good);
 
-    std::fs::rename(&folder, &away).unwrap();
+    std::fs::rename(&folder, &moved_folder).unwrap();
     backups.repository.list().await.unwrap();
     let missing = Warning::Missing(vec![good.clone()]);
     assert!(backups.facts().warnings().contains(&missing));
@@ -37,7 +37,7 @@ async fn empty_backups_from_a_store_that_looked_empty_do_not_displace_the_one_wi
         back_up(&service).await;
     }
 
-    std::fs::rename(&away, &folder).unwrap();
+    std::fs::rename(&moved_folder, &folder).unwrap();
     let newest = back_up(&service).await;
     assert_eq!(service.ids()[0], good);
     assert!(matches!(

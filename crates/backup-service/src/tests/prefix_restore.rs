@@ -155,12 +155,12 @@ async fn retention_keeps_the_source_for_a_day_across_restarts() {
     let mut fixture = Fixture::new().await;
     // Accept the backup from after the key loss. Otherwise the source would stay pinned for longer,
     // as the last backup before the loss.
-    let doubted = fixture.service.ids().pop().unwrap();
+    let suspect_id = fixture.service.ids().pop().unwrap();
     fixture
         .service
         .backups
         .repository
-        .accept(&doubted)
+        .accept(&suspect_id)
         .await
         .unwrap();
     fixture.restore("/shop/").await;

@@ -113,6 +113,7 @@ async fn readable(backups: &Instance) -> Vec<(String, bool)> {
     readable
 }
 
+/// Returns what `readable` yields once all these backups have been fetched from their sandbox.
 fn fetched(manifests: &[Manifest]) -> Vec<(String, bool)> {
     manifests
         .iter()
@@ -422,12 +423,12 @@ async fn sandboxes_that_fail_alike_have_one_warning() {
     let [warning] = &third.warnings()[..] else {
         panic!("{:?}", third.warnings());
     };
-    for once in [
+    for expected_text in [
         &manifests[0].id,
         &manifests[1].id,
         "Grant the service account",
     ] {
-        assert_eq!(warning.matches(once).count(), 1, "{warning}");
+        assert_eq!(warning.matches(expected_text).count(), 1, "{warning}");
     }
 }
 

@@ -16,14 +16,14 @@ impl BackupService {
     }
 
     /// Returns the manifest of the backup `id`, and a stream of its archive that starts at the byte
-    /// offset `from`.
+    /// offset `offset`.
     pub(crate) async fn read(
         self: &Arc<Self>,
         id: &str,
-        from: u64,
+        offset: u64,
     ) -> Result<(Manifest, BoxStream<'static, Result<Bytes, StoreError>>), BackupError>
     {
-        self.snapshots.read(id, from, &Job::default()).await
+        self.snapshots.read(id, offset, &Job::default()).await
     }
 
     /// Returns the texts of the current warnings for operators.

@@ -208,11 +208,8 @@ async fn back_up(service: &Service) -> Manifest {
 }
 
 fn files_of(service: &Service, store: &TempDir, id: &str) -> Vec<PathBuf> {
-    let context = &service.backups.env;
-    let folder = store
-        .path()
-        .join(&context.service)
-        .join(context.cluster_id());
+    let env = &service.backups.env;
+    let folder = store.path().join(&env.service).join(env.cluster_id());
     let entries = std::fs::read_dir(folder.join(id)).into_iter().flatten();
     entries.map(|entry| entry.unwrap().path()).collect()
 }
@@ -598,10 +595,10 @@ async fn a_repeated_upload_replaces_its_unread_copy() {
         service.ids().pop().unwrap()
     };
 
-    let of_other_source = receive(2, false).await;
+    let other_cluster_backup = receive(2, false).await;
     let restored = receive(1, false).await;
     service.backups.repository.pin_restore_source(&restored);
-    let mut ids = vec![of_other_source, restored, String::new()];
+    let mut ids = vec![other_cluster_backup, restored, String::new()];
     for is_readable in [false, false, true] {
         let newest = receive(1, is_readable).await;
         assert_ne!(newest, ids[2]);
@@ -644,8 +641,8 @@ async fn a_listing_that_hangs_does_not_hold_up_the_next_store() {
         .backups
         .reconfigure(&service.options.backup, &Default::default())
         .await;
-    let within = etcd_backup::store::STORE_RESPONSE_TIMEOUT / 2;
-    let backup = timeout(within, back_up(&service)).await.unwrap();
+    let time_limit = etcd_backup::store::STORE_RESPONSE_TIMEOUT / 2;
+    let backup = timeout(time_limit, back_up(&service)).await.unwrap();
     assert_eq!(files_of(&service, &next, &backup.id).len(), 2);
     listing.await.unwrap().unwrap();
 }

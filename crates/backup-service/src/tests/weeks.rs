@@ -32,6 +32,7 @@ enum Episode {
     RestoreAllKeysAfterLoss,
     IgnoreLossForDays,
     RestoreFromOldBackup,
+    /// A prefix is restored over a slow connection to etcd.
     RestoreOverSlowLine,
     FreeSpaceAfterCrash,
     RestoreAfterCrash,
@@ -42,10 +43,14 @@ enum Episode {
     RestoreCluster,
     RestoreClusterAfterLoss,
     LoseState,
+    /// The scheduler's persisted state is rolled back to an earlier copy.
     OlderState,
     DamagedUploads,
     StoreLooksEmpty,
+    /// The cluster is restored several times in a row.
     RunOfRestores,
+    /// The scheduler moves to a new sandbox while one file of the previous sandbox cannot be
+    /// downloaded.
     FailingFile(BackupFile, Outage),
 }
 
@@ -111,31 +116,31 @@ fn run_seeds(store: StoreKind, episodes: &[Episode]) {
 }
 
 async fn live_for_weeks(seed: u64, store: StoreKind, mut episodes: Vec<Episode>) {
-    let mut world = Box::pin(World::start(seed, store)).await;
-    world.random.shuffle(&mut episodes);
+    let mut simulation = Box::pin(World::start(seed, store)).await;
+    simulation.random.shuffle(&mut episodes);
     for episode in episodes {
         eprintln!(
             "{store:?}, seed {seed}, hour {}: {episode:?}",
-            world.age().as_secs() / 3600
+            simulation.age().as_secs() / 3600
         );
-        world.write_all_keys().await;
-        world.pass_time(5 * HOUR).await;
-        Box::pin(world.play(episode)).await;
-        if world.random.u8(..3) == 0 {
-            world.restart_scheduler().await;
+        simulation.write_all_keys().await;
+        simulation.pass_time(5 * HOUR).await;
+        Box::pin(simulation.play(episode)).await;
+        if simulation.random.u8(..3) == 0 {
+            simulation.restart_scheduler().await;
         }
-        let hours = world.random.u32(5..24);
-        world.pass_time(hours * HOUR).await;
+        let hours = simulation.random.u32(5..24);
+        simulation.pass_time(hours * HOUR).await;
     }
 
     // Wait until all pins have expired, so that only the backups within the retention counts
     // remain. The pins on backups of retained volumes that a lost state had recorded never expire,
     // so the operator deletes these backups.
     for pause in [2 * DAY, 14 * DAY, 5 * HOUR] {
-        world.write_all_keys().await;
-        world.pass_time(pause).await;
+        simulation.write_all_keys().await;
+        simulation.pass_time(pause).await;
     }
-    let backups = world.backups();
+    let backups = simulation.backups();
     let pins = backups
         .repository
         .pins()
@@ -150,11 +155,11 @@ async fn live_for_weeks(seed: u64, store: StoreKind, mut episodes: Vec<Episode>)
             (pin.reason, pin.ends_at_ms),
             (PinReason::RetainedVolume, None)
         );
-        world.run(backups.delete(&pin.backup)).await.unwrap();
+        simulation.run(backups.delete(&pin.backup)).await.unwrap();
     }
-    let catalog = world.backups().repository.catalog();
+    let catalog = simulation.backups().repository.catalog();
     let segments: usize = catalog.listing().segments.values().map(Vec::len).sum();
-    assert_eq!(world.backups().repository.pins().listed(&catalog), []);
+    assert_eq!(simulation.backups().repository.pins().listed(&catalog), []);
     assert!(
         catalog.listing().backups.len() <= 8,
         "{:#?}",
@@ -169,24 +174,24 @@ impl World {
         match episode {
             Episode::Upgrade => self.upgrade().await,
             Episode::RestoreEachPrefixAfterLoss => {
-                let advised = self.lose_keys().await;
-                self.restore(&advised, shop).await;
+                let advised_source = self.lose_keys().await;
+                self.restore(&advised_source, shop).await;
                 self.pass_time(5 * HOUR).await;
                 self.pass_time(5 * HOUR).await;
-                self.restore(&advised, billing).await;
+                self.restore(&advised_source, billing).await;
             }
             Episode::RestoreAllKeysAfterLoss => {
-                let advised = self.lose_keys().await;
-                self.restore(&advised, "").await;
+                let advised_source = self.lose_keys().await;
+                self.restore(&advised_source, "").await;
             }
             Episode::IgnoreLossForDays => {
-                let advised = self.lose_keys().await;
+                let advised_source = self.lose_keys().await;
                 for _ in 0..2 {
                     self.put("/bulk/counter", &self.age().as_secs().to_string())
                         .await;
                     self.pass_time(2 * DAY).await;
                 }
-                self.restore(&advised, "/app/").await;
+                self.restore(&advised_source, "/app/").await;
             }
             Episode::RestoreFromOldBackup => {
                 let source = self.newest_backup();
@@ -245,8 +250,8 @@ impl World {
                 Box::pin(self.move_while_file_fails(file, outage)).await
             }
             Episode::RestoreClusterAfterLoss => {
-                let advised = self.lose_keys().await;
-                self.restore_cluster(&advised).await;
+                let advised_source = self.lose_keys().await;
+                self.restore_cluster(&advised_source).await;
             }
             Episode::LoseState => {
                 Box::pin(self.save_retained_volume()).await;
@@ -305,8 +310,8 @@ impl World {
         }
         self.store.hide_until(None);
         self.expect_kept(&good, 9 * HOUR, "no later backup has its keys");
-        let advised = self.lose_keys().await;
-        self.restore(&advised, "").await;
+        let advised_source = self.lose_keys().await;
+        self.restore(&advised_source, "").await;
     }
 
     async fn write_all_keys(&mut self) {
@@ -342,8 +347,8 @@ impl World {
         // too slow to count the keys.
         for _ in 0..5 {
             self.pass_time(5 * HOUR).await;
-            if let Some(advised) = self.advised_restore() {
-                return advised;
+            if let Some(advised_source) = self.advised_restore() {
+                return advised_source;
             }
         }
         panic!("no warning of the lost keys");
@@ -397,9 +402,13 @@ impl World {
         })
         .await;
         assert_eq!(restore().state, PartialState::Complete, "{:?}", restore());
-        for (known, count) in PREFIXES {
-            if known.starts_with(prefix) {
-                assert_eq!(self.count(known).await, count, "{known} from {source}");
+        for (key_prefix, count) in PREFIXES {
+            if key_prefix.starts_with(prefix) {
+                assert_eq!(
+                    self.count(key_prefix).await,
+                    count,
+                    "{key_prefix} from {source}"
+                );
             }
         }
         self.expect_kept(source, 23 * HOUR, "a restore has read it");

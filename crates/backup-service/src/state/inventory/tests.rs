@@ -56,7 +56,9 @@ struct Simulation {
     random: fastrand::Rng,
     inventory: Inventory,
     url: String,
+    /// What the simulated store contains.
     store: Files,
+    /// What the inventory should report.
     model: Files,
     is_unreadable: bool,
     backups_added: usize,
@@ -153,8 +155,8 @@ impl Simulation {
             14..17 => {
                 let first = *self.random.choice(self.store.segments.keys())?;
                 let is_damaged = self.random.bool();
-                if let Some(known) = self.model.segments.get_mut(&first) {
-                    known.is_damaged = is_damaged;
+                if let Some(model_segment) = self.model.segments.get_mut(&first) {
+                    model_segment.is_damaged = is_damaged;
                 }
                 self.apply(Input::Edited(self.segment_edit(SegmentChange::Read {
                     segment: segment(first),

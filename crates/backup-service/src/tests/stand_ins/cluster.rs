@@ -143,7 +143,7 @@ impl StandInCluster {
         let first = snapshot.next().await?.unwrap_or_default();
         let length = snapshot.length();
         let rest = stream::try_unfold(snapshot, async |mut snapshot| {
-            Ok(snapshot.next().await?.map(|piece| (piece, snapshot)))
+            Ok(snapshot.next().await?.map(|chunk| (chunk, snapshot)))
         });
         Ok(MemberSnapshot {
             source: source.clone(),
@@ -161,11 +161,11 @@ impl Cluster for StandInCluster {
         Arc::clone(&self.view.borrow())
     }
 
-    fn changed<'a>(&'a self, seen: &'a Arc<ClusterView>) -> BoxFuture<'a, ()> {
+    fn changed<'a>(&'a self, last_view: &'a Arc<ClusterView>) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let mut views = self.view.subscribe();
             views
-                .wait_for(|view| !Arc::ptr_eq(view, seen))
+                .wait_for(|view| !Arc::ptr_eq(view, last_view))
                 .await
                 .unwrap();
         })

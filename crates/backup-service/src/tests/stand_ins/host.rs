@@ -225,7 +225,9 @@ impl Host for StandInHost {
     ) -> BoxFuture<'_, Result<Option<Deletions>, String>> {
         Box::pin(async move {
             match self.state.deletions.read::<(u64, Deletions)>() {
-                Some((of_restore, deletions)) if of_restore == begun_at_ms => {
+                Some((stored_begun_at_ms, deletions))
+                    if stored_begun_at_ms == begun_at_ms =>
+                {
                     Ok(Some(deletions))
                 }
                 _ => Ok(None),

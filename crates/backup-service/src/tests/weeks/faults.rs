@@ -83,18 +83,18 @@ async fn forward(
     member.set_nodelay(true)?;
     let ((mut from_client, mut to_client), (mut from_member, mut to_member)) =
         (client.split(), member.split());
-    let answers = async {
-        let mut piece = vec![0; PIECE_BYTES];
-        while let length @ 1.. = from_member.read(&mut piece).await? {
+    let forward_responses = async {
+        let mut chunk = vec![0; PIECE_BYTES];
+        while let length @ 1.. = from_member.read(&mut chunk).await? {
             if length == PIECE_BYTES && throttle.is_slow.load(Ordering::Relaxed) {
                 throttle.next_piece.notified().await;
             }
-            to_client.write_all(&piece[..length]).await?;
+            to_client.write_all(&chunk[..length]).await?;
         }
         Ok(())
     };
     tokio::select! {
-        ended = answers => ended,
+        ended = forward_responses => ended,
         ended = io::copy(&mut from_client, &mut to_member) => ended.map(drop),
     }
 }

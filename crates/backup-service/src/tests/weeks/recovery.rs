@@ -11,8 +11,8 @@ impl World {
     async fn archive_of(&self, id: &str) -> Vec<Bytes> {
         let backups = self.backups();
         self.retry("a download", async || {
-            let (_, pieces) = backups.read(id, 0).await?;
-            Ok::<_, BackupError>(pieces.try_collect().await?)
+            let (_, chunks) = backups.read(id, 0).await?;
+            Ok::<_, BackupError>(chunks.try_collect().await?)
         })
         .await
     }
@@ -79,12 +79,12 @@ impl World {
                 ..RestoreView::default()
             }
         });
-        let checked = self
+        let candidate = self
             .retry("the check of a restore", async || {
                 backups.prepare_restore(source, true, false, &|_| {}).await
             })
             .await;
-        let replaced = self.current_cluster().await;
+        let replaced_cluster = self.current_cluster().await;
         // A cluster that has just been restored has no backup yet. Its data is still that of
         // `source`, so `source` serves as the replaced data.
         let catalog = backups.repository.catalog();
@@ -94,37 +94,37 @@ impl World {
         self.edit_view(|view| {
             view.restore = RestoreView {
                 is_running: true,
-                source: Some(checked.id.clone()),
+                source: Some(candidate.id.clone()),
                 ..RestoreView::default()
             }
         });
 
         let (mut unpacker, mut snapshot) = (Unpacker::default(), Vec::new());
-        for piece in self.archive_of(source).await {
-            snapshot.extend(unpacker.unpack(&piece).unwrap());
+        for chunk in self.archive_of(source).await {
+            snapshot.extend(unpacker.unpack(&chunk).unwrap());
         }
         snapshot.extend(unpacker.finish().unwrap());
-        self.restore_member(&snapshot, &checked.id).await;
-        let restored = self.current_cluster().await;
-        assert_ne!(restored, replaced);
+        self.restore_member(&snapshot, &candidate.id).await;
+        let restored_cluster = self.current_cluster().await;
+        assert_ne!(restored_cluster, replaced_cluster);
         self.run_until("the new timeline", || {
             let history = backups.env.to_persisted().history;
             history
                 .last()
-                .is_some_and(|last| *last.id == restored.to_string())
+                .is_some_and(|last| *last.id == restored_cluster.to_string())
         })
         .await;
         self.edit_view(|view| {
             (view.restore, view.origin) = (RestoreView::default(), ClusterOrigin::Unknown)
         });
-        let safety = self.upload(replaced_data, replaced, None).await;
-        self.expect_kept(&safety, 13 * DAY, "a restore has replaced its data");
+        let safety_backup = self.upload(replaced_data, replaced_cluster, None).await;
+        self.expect_kept(&safety_backup, 13 * DAY, "a restore has replaced its data");
 
         for (prefix, count) in PREFIXES {
             assert_eq!(self.count(prefix).await, count, "{prefix} from {source}");
         }
         self.expect_kept(source, 23 * HOUR, "a restore has read it");
-        safety
+        safety_backup
     }
 
     /// Simulates an operator who tries several restores in a row. Clients write nothing in between,

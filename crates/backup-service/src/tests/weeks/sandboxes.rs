@@ -31,21 +31,21 @@ impl World {
         // restore, and a newer backup.
         self.restore(&self.newest_backup(), PREFIXES[0].0).await;
         self.pass_time(5 * HOUR).await;
-        let before = self.stored_backups();
-        let failing = self.random.choice(&before).unwrap().clone();
+        let backups_before = self.stored_backups();
+        let failing_id = self.random.choice(&backups_before).unwrap().clone();
         // Pin the failing backup and one other, so that they are among the first to be fetched and
         // retention does not delete them.
         let backups = self.backups();
-        let other = before.iter().find(|id| **id != failing).unwrap();
-        for id in [&failing, other] {
+        let other = backups_before.iter().find(|id| **id != failing_id).unwrap();
+        for id in [&failing_id, other] {
             self.run(backups.pin(id, Some(DAY))).await.unwrap();
         }
         self.settle().await;
-        let (before, pins) = (self.stored_backups(), backups.repository.pins());
+        let (backups_before, pins) = (self.stored_backups(), backups.repository.pins());
 
         let path = match file {
-            BackupFile::Archive => format!("{failing}/{ARCHIVE}"),
-            BackupFile::Manifest => format!("{failing}/manifest.json"),
+            BackupFile::Archive => format!("{failing_id}/{ARCHIVE}"),
+            BackupFile::Manifest => format!("{failing_id}/manifest.json"),
         };
         self.set_agent_faults(AgentFaults {
             broken_download: Some(path.clone()),
@@ -68,7 +68,7 @@ impl World {
             advance(MINUTE).await;
         }
         self.settle().await;
-        assert!(!self.stored_backups().contains(&failing));
+        assert!(!self.stored_backups().contains(&failing_id));
         assert_eq!(backups.host.losses().len(), 0);
 
         match outage {
@@ -77,17 +77,17 @@ impl World {
                 self.finish_fetch().await;
                 std::fs::remove_dir_all(sandbox).unwrap();
                 assert_eq!(backups.host.losses().len(), 0);
-                self.assert_arrived(&failing).await;
+                self.assert_arrived(&failing_id).await;
             }
             Outage::Permanent => {
                 std::fs::remove_dir_all(sandbox).unwrap();
                 self.finish_fetch().await;
-                assert_eq!(backups.host.losses(), [[failing.as_str()]]);
-                self.forget(&failing);
+                assert_eq!(backups.host.losses(), [[failing_id.as_str()]]);
+                self.forget(&failing_id);
             }
         }
         let events = backups.host.events();
-        for id in before.iter().filter(|id| **id != failing) {
+        for id in backups_before.iter().filter(|id| **id != failing_id) {
             let has_expired = !pins.has_backup(id)
                 && events.contains(&What::BackupDeleted { id: id.clone() });
             if !has_expired {
@@ -109,13 +109,13 @@ impl World {
 
     async fn assert_arrived(&self, id: &str) {
         let backups = self.backups();
-        let (manifest, pieces) = self
+        let (manifest, chunks) = self
             .run(backups.read(id, 0))
             .await
             .unwrap_or_else(|error| panic!("{id} has not arrived: {error}"));
         assert!(!manifest.is_in_sandbox(), "{id} has not arrived");
         // Read the whole archive: the stream fails unless the archive matches its manifest.
-        self.run(pieces.try_collect::<Vec<_>>()).await.unwrap();
+        self.run(chunks.try_collect::<Vec<_>>()).await.unwrap();
     }
 
     /// Advances the clock minute by minute until the service has removed the previous sandbox from

@@ -346,12 +346,16 @@ impl World {
         }
     }
 
-    pub(super) async fn run_until(&self, what: &str, holds: impl Fn() -> bool) {
+    pub(super) async fn run_until(
+        &self,
+        description: &str,
+        condition: impl Fn() -> bool,
+    ) {
         let started = std::time::Instant::now();
-        while !holds() {
+        while !condition() {
             assert!(
                 started.elapsed() < REAL_TIME_LIMIT,
-                "timed out waiting for {what}: {:?}",
+                "timed out waiting for {description}: {:?}",
                 self.scheduler.backups.warnings()
             );
             self.tick().await;
@@ -362,7 +366,7 @@ impl World {
     /// real refusal occurs on every attempt, and fails the test.
     pub(super) async fn retry<T, E: Debug>(
         &self,
-        what: &str,
+        description: &str,
         command: impl AsyncFn() -> Result<T, E>,
     ) -> T {
         let mut errors = Vec::new();
@@ -373,7 +377,7 @@ impl World {
             }
             self.run(sleep(Duration::from_secs(1))).await;
         }
-        panic!("{what} is refused: {errors:#?}");
+        panic!("{description} is refused: {errors:#?}");
     }
 
     /// Advances the clock by `time`, runs the backup and the verification that become due, and
