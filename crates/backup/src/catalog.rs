@@ -92,9 +92,9 @@ impl Listing {
     }
 
     /// Removes the segments of a timeline that end at or before a revision.
-    pub fn remove_segments(&mut self, timeline: &TimelineId, until: i64) {
+    pub fn remove_segments(&mut self, timeline: &TimelineId, last_revision: i64) {
         if let Some(segments) = Arc::make_mut(&mut self.segments).get_mut(timeline) {
-            segments.retain(|segment| segment.last > until);
+            segments.retain(|segment| segment.last > last_revision);
         }
     }
 }
@@ -267,17 +267,17 @@ impl Catalog {
         }
     }
 
-    /// Checks that the members can read a database that was written by the etcd version `backup`.
+    /// Checks that the members can read a database that was written by the etcd version `backup_version`.
     ///
     /// # Errors
     ///
     /// Fails if the members run an older minor version.
-    pub fn validate_version(&self, backup: &str) -> Result<(), Defect> {
-        let service = &self.service.etcd_version;
-        match minor_version(backup).zip(minor_version(service)) {
+    pub fn validate_version(&self, backup_version: &str) -> Result<(), Defect> {
+        let service_version = &self.service.etcd_version;
+        match minor_version(backup_version).zip(minor_version(service_version)) {
             Some((needed, current)) if needed > current => Err(Defect::NewerEtcd {
-                backup: backup.to_owned(),
-                service: service.clone(),
+                backup: backup_version.to_owned(),
+                service: service_version.clone(),
             }),
             _ => Ok(()),
         }

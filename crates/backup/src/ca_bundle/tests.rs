@@ -69,7 +69,7 @@ async fn write(certificate: &Certificate, key: &KeyPair, bundle: &str) -> String
 #[tokio::test]
 async fn a_listed_certificate_or_ca_is_trusted_for_its_names_and_dates() {
     let key = KeyPair::generate().unwrap();
-    let own = self_signed("127.0.0.1").self_signed(&key).unwrap();
+    let self_signed_certificate = self_signed("127.0.0.1").self_signed(&key).unwrap();
     let other_host = self_signed("s3.example").self_signed(&key).unwrap();
     let mut expired = self_signed("127.0.0.1");
     expired.not_after = date_time_ymd(2020, 1, 1);
@@ -89,16 +89,20 @@ async fn a_listed_certificate_or_ca_is_trusted_for_its_names_and_dates() {
     let (issued, issued_to_other) = (issue("127.0.0.1"), issue("s3.example"));
 
     let cases = [
-        (&own, own.pem(), "ok"),
+        (
+            &self_signed_certificate,
+            self_signed_certificate.pem(),
+            "ok",
+        ),
         (&issued, ca_file.clone(), "ok"),
-        (&own, String::new(), "to AWS_CA_BUNDLE"),
+        (&self_signed_certificate, String::new(), "to AWS_CA_BUNDLE"),
         (&issued, String::new(), "to AWS_CA_BUNDLE"),
-        (&own, ca_file.clone(), "is not trusted"),
+        (&self_signed_certificate, ca_file.clone(), "is not trusted"),
         (&other_host, other_host.pem(), "not valid for name"),
         (&issued_to_other, ca_file, "not valid for name"),
         (&expired, expired.pem(), "expired"),
         (
-            &own,
+            &self_signed_certificate,
             "/missing.pem".to_owned(),
             "cannot read the file of AWS_CA_BUNDLE (/missing.pem)",
         ),

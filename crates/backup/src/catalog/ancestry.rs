@@ -57,6 +57,8 @@ pub(super) struct TimelineSpan {
     pub(super) info: Option<TimelineInfo>,
     first_ms: u64,
     last_ms: u64,
+    /// Whether the timeline has a regular backup with the service's data, and not only backups of
+    /// an empty cluster that replaced a lost one.
     continues_data: bool,
 }
 
@@ -290,16 +292,18 @@ impl Catalog {
             .filter(|span| span.continues_data && !self.is_own(&span.id))
             .collect();
         candidates.sort_by_key(|span| span.started_ms());
-        let mut last: BTreeMap<_, _> = candidates
+        let mut last_by_installation: BTreeMap<_, _> = candidates
             .iter()
             .map(|span| (span.installation(), *span))
             .collect();
-        let span = *last.values().max_by_key(|span| span.last_ms)?;
-        last.remove(span.installation());
+        let span = *last_by_installation
+            .values()
+            .max_by_key(|span| span.last_ms)?;
+        last_by_installation.remove(span.installation());
         let first = candidates
             .iter()
             .find(|other| other.installation() == span.installation())?;
-        let concurrent = last
+        let concurrent = last_by_installation
             .into_values()
             .filter(|other| other.last_ms > first.started_ms())
             .collect();
@@ -324,12 +328,16 @@ impl Catalog {
         });
         let started_ms = self.current().map_or(u64::MAX, |info| info.started_ms);
         if self.is_new()
-            && let Some(lost) = self.predecessor()
+            && let Some(predecessor) = self.predecessor()
         {
-            let mut installations = vec![lost.span.installation()];
-            if lost.is_ambiguous() {
-                installations
-                    .extend(lost.concurrent.iter().map(|span| span.installation()));
+            let mut installations = vec![predecessor.span.installation()];
+            if predecessor.is_ambiguous() {
+                installations.extend(
+                    predecessor
+                        .concurrent
+                        .iter()
+                        .map(|span| span.installation()),
+                );
             }
             self.extend(&mut lineage, Relation::Predecessor, started_ms, &|span| {
                 installations.contains(&span.installation())
@@ -369,14 +377,14 @@ impl Catalog {
         lineage: &mut Vec<Ancestor<'a>>,
         relation: Relation,
         until_ms: u64,
-        selects: &dyn Fn(&TimelineSpan) -> bool,
+        predicate: &dyn Fn(&TimelineSpan) -> bool,
     ) {
         let mut spans: Vec<_> = self
             .timelines
             .values()
-            .filter(|span| selects(span) && span.started_ms() <= until_ms)
+            .filter(|span| predicate(span) && span.started_ms() <= until_ms)
             .collect();
-        spans.retain(|span| lineage.iter().all(|known| known.span.id != span.id));
+        spans.retain(|span| lineage.iter().all(|ancestor| ancestor.span.id != span.id));
         spans.sort_by_key(|span| Reverse((self.is_current(&span.id), span.started_ms())));
         lineage.extend(spans.into_iter().map(|span| Ancestor {
             span,
@@ -388,7 +396,7 @@ impl Catalog {
     /// Returns the regular backups of this installation and of the timelines that its data came
     /// from, oldest first.
     pub(super) fn lineage_backups(&self) -> Vec<&Entry> {
-        let until: BTreeMap<_, _> = self
+        let end_by_timeline: BTreeMap<_, _> = self
             .lineage()
             .iter()
             .map(|ancestor| (&*ancestor.span.id, ancestor.until_ms))
@@ -397,7 +405,7 @@ impl Catalog {
             .backups
             .iter()
             .filter(|entry| {
-                let until_ms = until.get(&*entry.manifest.cluster_id);
+                let until_ms = end_by_timeline.get(&*entry.manifest.cluster_id);
                 entry.kind == BackupKind::Regular
                     && until_ms
                         .is_some_and(|until_ms| entry.manifest.begun_at_ms < *until_ms)
@@ -409,11 +417,11 @@ impl Catalog {
     /// newest first. Each comes with the time up to which its changes belong to that past.
     #[must_use]
     pub fn recorded_past(&self) -> Vec<(&TimelineId, u64)> {
-        let past = self
+        let ancestors = self
             .lineage()
             .into_iter()
             .map(|ancestor| (&ancestor.span.id, ancestor.until_ms));
-        past.filter(|(id, _)| self.is_continuous(id)).collect()
+        ancestors.filter(|(id, _)| self.is_continuous(id)).collect()
     }
 
     pub(super) fn is_continuous(&self, timeline: &str) -> bool {

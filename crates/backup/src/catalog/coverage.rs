@@ -137,12 +137,12 @@ impl Catalog {
                         && base.begun_at_ms >= self.window_start_ms()
                 })
             };
-            let shown = timeline.ranges().into_iter().filter(|range| {
+            let visible_ranges = timeline.ranges().into_iter().filter(|range| {
                 range.last > range.first
                     || range.until_ms > range.from_ms
                     || lacks_segments(range)
             });
-            ranges.extend(shown.map(|range| RecoveryRange {
+            ranges.extend(visible_ranges.map(|range| RecoveryRange {
                 cluster_id: span.id.to_string(),
                 first_revision: range.first,
                 last_revision: range.last,
@@ -208,13 +208,13 @@ impl Catalog {
         self.newest_where(Entry::is_intact)
     }
 
-    fn newest_where(&self, accepts: fn(&Entry) -> bool) -> Option<&Manifest> {
+    fn newest_where(&self, predicate: fn(&Entry) -> bool) -> Option<&Manifest> {
         let needs_own_backup = self.is_restored() || self.service.is_adopted;
         let newest = self.lineage_backups().into_iter().rfind(|entry| {
             let needs_other_key_or_etcd =
                 entry.is_intact() && !self.includes(View::Restorable, entry);
             entry.is_base()
-                && accepts(entry)
+                && predicate(entry)
                 && (!needs_own_backup || self.is_current(&entry.manifest.cluster_id))
                 && !needs_other_key_or_etcd
                 && !is_future_dated(entry.manifest.begun_at_ms, self.now_ms)
@@ -326,7 +326,7 @@ impl Catalog {
     fn ranges_lost_in(&self, after: &Catalog) -> Vec<(TimelineId, Range)> {
         let mut lost = Vec::new();
         for id in self.listing.segments.keys() {
-            let left = after.timeline(id, View::Restorable).ranges();
+            let remaining = after.timeline(id, View::Restorable).ranges();
             let ranges = self
                 .timeline(id, View::Restorable)
                 .ranges()
@@ -334,7 +334,7 @@ impl Catalog {
                 .filter(|range| range.last > range.first);
             lost.extend(
                 ranges
-                    .flat_map(|range| subtract(range, &left))
+                    .flat_map(|range| subtract(range, &remaining))
                     .map(|part| (id.clone(), part)),
             );
         }

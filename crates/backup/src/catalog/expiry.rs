@@ -214,7 +214,7 @@ impl Catalog {
                 if is_superseded && self.ended_before_window(id) {
                     return Some((id, i64::MAX));
                 }
-                let until = VIEWS
+                let last_expired_revision = VIEWS
                     .iter()
                     .map(|view| {
                         self.timeline(id, *view)
@@ -222,7 +222,7 @@ impl Catalog {
                             .after
                     })
                     .min()?;
-                (is_superseded || self.manages(id)).then_some((id, until))
+                (is_superseded || self.manages(id)).then_some((id, last_expired_revision))
             })
             .collect()
     }
