@@ -35,6 +35,7 @@ pub const STREAM_KEY_HEADER: &str = "snapshot-stream-key";
 /// The response header with the result of [`SnapshotRequest::seal_proof`].
 pub const PROOF_HEADER: &str = "snapshot-proof";
 
+/// The text that [`PROOF_HEADER`] carries in encrypted form.
 const PROOF: &[u8] = b"the snapshot has passed its checksum";
 
 /// The length of an HPKE public key, and of an encapsulated secret.
@@ -108,11 +109,11 @@ impl SchedulerKey {
     /// Decrypts a request from the last two segments of its URL. Returns `None` if the request was
     /// not encrypted for this key.
     #[must_use]
-    pub fn read(&self, encapsulated: &str, hidden: &str) -> Option<SnapshotRequest> {
+    pub fn read(&self, encapsulated: &str, ciphertext: &str) -> Option<SnapshotRequest> {
         let encapsulated = EncapsulatedSecret(hex::decode(encapsulated).ok()?);
-        let hidden = hex::decode(hidden).ok()?;
+        let ciphertext = hex::decode(ciphertext).ok()?;
         let mut plaintext = HPKE
-            .open(&encapsulated, REQUEST, &[], &hidden, &self.secret)
+            .open(&encapsulated, REQUEST, &[], &ciphertext, &self.secret)
             .ok()?;
         let path =
             (plaintext.len() > KEY_BYTES).then(|| plaintext.split_off(KEY_BYTES))?;
@@ -167,8 +168,8 @@ impl SnapshotRequest {
     }
 
     fn seal_header(&self, value: &[u8]) -> Result<String, SealError> {
-        let (mut sealed, mut sealing) = self.answer()?;
-        sealed.extend(sealing.seal(value)?);
+        let (mut sealed, mut encryptor) = self.answer()?;
+        sealed.extend(encryptor.seal(value)?);
         Ok(hex::encode(sealed))
     }
 }
@@ -192,12 +193,12 @@ impl StreamKey {
     pub fn generate(path: &str) -> Result<(Self, Vec<u8>, SnapshotEncryptor), SealError> {
         let (recipient_key, secret) = HPKE.generate_key_pair()?;
         let path = path.to_owned();
-        let (encapsulated, sealing) = SnapshotRequest {
+        let (encapsulated, encryptor) = SnapshotRequest {
             path,
             recipient_key,
         }
         .answer()?;
-        Ok((StreamKey(secret), encapsulated, sealing))
+        Ok((StreamKey(secret), encapsulated, encryptor))
     }
 
     /// Encrypts this key for the requesting executor, and returns the value of
@@ -223,18 +224,18 @@ impl SnapshotEncryptor {
     ///
     /// If the scheduler's key is invalid.
     pub fn upload(url: &str) -> Result<Option<(String, Vec<u8>, Self)>, SealError> {
-        let (Some((recipient_key, _, path)), Some((hidden, _))) =
+        let (Some((recipient_key, _, path)), Some((upload_url, _))) =
             (split_url(url), SnapshotDecryptor::prepare_download(url)?)
         else {
             return Ok(None);
         };
         let path = path.to_owned();
-        let (encapsulated, sealing) = SnapshotRequest {
+        let (encapsulated, encryptor) = SnapshotRequest {
             path,
             recipient_key,
         }
         .answer()?;
-        Ok(Some((hidden, encapsulated, sealing)))
+        Ok(Some((upload_url, encapsulated, encryptor)))
     }
 
     /// Encrypts the next part of the snapshot.
@@ -342,15 +343,19 @@ impl SnapshotDecryptor {
         url: &str,
         key: &ExecutorKey,
     ) -> Result<Option<(String, Self)>, SealError> {
-        let Some((public, before, path)) = split_url(url) else {
+        let Some((scheduler_key, base_url, path)) = split_url(url) else {
             return Ok(None);
         };
         let request = [key.public.0.as_slice(), path.as_bytes()].concat();
-        let (EncapsulatedSecret(encapsulated), hidden) =
-            HPKE.seal(REQUEST, &[], &request, &public)?;
-        let (encapsulated, hidden) = (hex::encode(encapsulated), hex::encode(hidden));
-        let opening = SnapshotDecryptor::new(path, &key.secret);
-        Ok(Some((format!("{before}/{encapsulated}/{hidden}"), opening)))
+        let (EncapsulatedSecret(encapsulated), ciphertext) =
+            HPKE.seal(REQUEST, &[], &request, &scheduler_key)?;
+        let (encapsulated, ciphertext) =
+            (hex::encode(encapsulated), hex::encode(ciphertext));
+        let decryptor = SnapshotDecryptor::new(path, &key.secret);
+        Ok(Some((
+            format!("{base_url}/{encapsulated}/{ciphertext}"),
+            decryptor,
+        )))
     }
 
     /// Returns the decryptor for a shared stream, given the value of [`STREAM_KEY_HEADER`].
@@ -437,10 +442,10 @@ fn split_url(url: &str) -> Option<(HpkePublicKey, String, &str)> {
     let (scheme, rest) = url.split_once("://")?;
     let (key, rest) = rest.split_once('@')?;
     let key = hex::decode(key).ok().filter(|key| key.len() == KEY_BYTES)?;
-    let (secret, _) = rest.rmatch_indices('/').nth(1)?;
-    let (before, path) = rest.split_at(secret);
-    let before = format!("{scheme}://{before}");
-    Some((HpkePublicKey(key), before, &path[1..]))
+    let (path_start, _) = rest.rmatch_indices('/').nth(1)?;
+    let (base_url, path) = rest.split_at(path_start);
+    let base_url = format!("{scheme}://{base_url}");
+    Some((HpkePublicKey(key), base_url, &path[1..]))
 }
 
 #[cfg(test)]
@@ -457,30 +462,30 @@ mod tests {
     }
 
     fn read(key: &SchedulerKey, url: &str) -> Option<SnapshotRequest> {
-        let (encapsulated, hidden) = url.strip_prefix(BASE)?[1..].split_once('/')?;
-        key.read(encapsulated, hidden)
+        let (encapsulated, ciphertext) = url.strip_prefix(BASE)?[1..].split_once('/')?;
+        key.read(encapsulated, ciphertext)
     }
 
     /// Encrypts a response, and returns its parts: the first bytes, each encrypted piece, and the
     /// end marker.
     fn sealed(request: &SnapshotRequest, pieces: &[&[u8]]) -> Vec<Vec<u8>> {
-        let (encapsulated, mut sealing) = request.answer().unwrap();
-        let mut all = vec![encapsulated];
-        all.extend(pieces.iter().map(|piece| sealing.seal(piece).unwrap()));
-        all.push(sealing.finish().unwrap());
-        all
+        let (encapsulated, mut encryptor) = request.answer().unwrap();
+        let mut parts = vec![encapsulated];
+        parts.extend(pieces.iter().map(|piece| encryptor.seal(piece).unwrap()));
+        parts.push(encryptor.finish().unwrap());
+        parts
     }
 
     fn open(
-        mut opening: SnapshotDecryptor,
+        mut decryptor: SnapshotDecryptor,
         sent: &[u8],
-        at_once: usize,
+        read_bytes: usize,
     ) -> Result<Vec<u8>, SealError> {
         let mut data = Vec::new();
-        for received in sent.chunks(at_once) {
-            data.extend(opening.open(received)?);
+        for received in sent.chunks(read_bytes) {
+            data.extend(decryptor.open(received)?);
         }
-        opening.finish().map(|()| data)
+        decryptor.finish().map(|()| data)
     }
 
     #[test]
@@ -510,14 +515,14 @@ mod tests {
     fn a_snapshot_comes_as_it_was_sent() {
         let key = SchedulerKey::new().unwrap();
         let large = vec![7; 2 * CHUNK_BYTES + 5];
-        let all: [&[&[u8]]; 3] = [&[], &[b"one", b"", b"two"], &[&large, b"x"]];
-        for pieces in all {
-            for at_once in [1, 33, 1 << 20] {
-                let (url, opening) = ask(&key);
+        let cases: [&[&[u8]]; 3] = [&[], &[b"one", b"", b"two"], &[&large, b"x"]];
+        for pieces in cases {
+            for read_bytes in [1, 33, 1 << 20] {
+                let (url, decryptor) = ask(&key);
                 let sent = sealed(&read(&key, &url).unwrap(), pieces).concat();
                 assert!(!sent.windows(16).any(|it| it == [7; 16]));
-                let data = open(opening, &sent, at_once).unwrap();
-                assert!(data == pieces.concat(), "{at_once} bytes at once");
+                let data = open(decryptor, &sent, read_bytes).unwrap();
+                assert!(data == pieces.concat(), "{read_bytes} bytes at once");
             }
         }
     }
@@ -525,15 +530,15 @@ mod tests {
     #[test]
     fn a_proof_holds_only_for_its_request() {
         let key = SchedulerKey::new().unwrap();
-        let [(url, opening), (_, other)] = [(); 2].map(|()| ask(&key));
+        let [(url, decryptor), (_, other)] = [(); 2].map(|()| ask(&key));
         let request = read(&key, &url).unwrap();
         let proof = request.seal_proof().unwrap();
-        assert!(opening.is_proof(proof.as_bytes()));
+        assert!(decryptor.is_proof(proof.as_bytes()));
         assert!(!other.is_proof(proof.as_bytes()));
 
         let (stream_key, ..) = StreamKey::generate(PATH).unwrap();
         for forged in ["", "true", &stream_key.seal_for(&request).unwrap()] {
-            assert!(!opening.is_proof(forged.as_bytes()), "{forged}");
+            assert!(!decryptor.is_proof(forged.as_bytes()), "{forged}");
         }
     }
 
@@ -554,16 +559,16 @@ mod tests {
         ];
         let key = SchedulerKey::new().unwrap();
         for (what, change) in changes {
-            let (url, opening) = ask(&key);
+            let (url, decryptor) = ask(&key);
             let mut sent = sealed(&read(&key, &url).unwrap(), &[b"one", b"two"]);
             change(&mut sent);
-            let opened = open(opening, &sent.concat(), 50);
+            let opened = open(decryptor, &sent.concat(), 50);
             assert!(matches!(opened, Err(SealError::Damaged)), "{what}");
         }
         // A response that was encrypted for another request is rejected.
-        let (_, opening) = ask(&key);
+        let (_, decryptor) = ask(&key);
         let (url, _) = ask(&key);
         let sent = sealed(&read(&key, &url).unwrap(), &[b"one"]);
-        assert!(open(opening, &sent.concat(), 50).is_err());
+        assert!(open(decryptor, &sent.concat(), 50).is_err());
     }
 }

@@ -45,9 +45,9 @@ pub fn largest_in_place(version: Option<EtcdVersion>, quota_bytes: u64) -> u64 {
 /// otherwise for the temporary etcd of the safety backup.
 #[must_use]
 pub fn restore_bytes(snapshot_bytes: u64, copies: u64, has_safety_backup: bool) -> u64 {
-    let while_saving =
+    let bytes_during_backup =
         snapshot_bytes + if has_safety_backup { HEADROOM_BYTES } else { 0 };
-    NEW_WAL_BYTES + while_saving.max(snapshot_bytes * copies)
+    NEW_WAL_BYTES + bytes_during_backup.max(snapshot_bytes * copies)
 }
 
 /// Space that staging leaves for the new WAL and for the writes of the running member.
@@ -55,9 +55,9 @@ const RESERVED_BYTES: u64 = 256 << 20;
 
 /// Returns the size of the largest snapshot that can be staged in `free_bytes`. A snapshot larger
 /// than [`largest_in_place`] needs twice its size.
-pub fn largest_staged(free_bytes: u64, largest_in_place: u64) -> u64 {
+pub fn largest_staged(free_bytes: u64, max_in_place_bytes: u64) -> u64 {
     let usable = free_bytes.saturating_sub(RESERVED_BYTES);
-    usable.min(largest_in_place).max(usable / 2)
+    usable.min(max_in_place_bytes).max(usable / 2)
 }
 
 /// The jobs that the scheduler currently wants an executor to run. The executor cancels any job
