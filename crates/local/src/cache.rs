@@ -18,14 +18,14 @@ const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Returns the cache directory, and creates it if necessary: `$ETCD_LOCAL_CACHE` if set, and
 /// otherwise `etcd-mesos` in the user's cache directory.
 pub fn cache_directory() -> Result<PathBuf> {
-    let from = |name| {
+    let path_from_env = |name| {
         std::env::var_os(name)
             .filter(|v| !v.is_empty())
             .map(PathBuf::from)
     };
-    let directory = from(CACHE_VARIABLE)
-        .or_else(|| from("XDG_CACHE_HOME").map(|cache| cache.join("etcd-mesos")))
-        .or_else(|| from("HOME").map(|home| home.join(".cache/etcd-mesos")))
+    let directory = path_from_env(CACHE_VARIABLE)
+        .or_else(|| path_from_env("XDG_CACHE_HOME").map(|cache| cache.join("etcd-mesos")))
+        .or_else(|| path_from_env("HOME").map(|home| home.join(".cache/etcd-mesos")))
         .with_context(|| {
             format!("no cache directory. Set {CACHE_VARIABLE}, XDG_CACHE_HOME or HOME.")
         })?;
@@ -38,11 +38,11 @@ pub fn cache_directory() -> Result<PathBuf> {
 /// Calls `make` under a file lock, unless `is_done` finds that the result already exists. If
 /// several processes need the result, one makes it and the others wait.
 ///
-/// `doing` completes the message "waiting for another process that ...", for example with
+/// `activity` completes the message "waiting for another process that ...", for example with
 /// "downloads etcd".
 pub(crate) fn make_once(
     lock: &Path,
-    doing: &str,
+    activity: &str,
     progress: &dyn Fn(&str),
     is_done: impl Fn() -> bool,
     make: impl FnOnce() -> Result<()>,
@@ -50,7 +50,7 @@ pub(crate) fn make_once(
     if is_done() {
         return Ok(());
     }
-    let _lock = wait_for_lock(lock, doing, progress)?;
+    let _lock = wait_for_lock(lock, activity, progress)?;
     match is_done() {
         true => Ok(()),
         false => make(),
@@ -62,22 +62,22 @@ pub(crate) fn make_once(
 /// and filled again.
 pub(crate) fn fill_once(
     directory: &Path,
-    doing: &str,
+    activity: &str,
     progress: &dyn Fn(&str),
     fill: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
-    let complete = directory.join("complete");
+    let marker_file = directory.join("complete");
     let lock = directory.with_added_extension("lock");
-    let is_done = || complete.is_file();
-    make_once(&lock, doing, progress, is_done, || {
+    let is_done = || marker_file.is_file();
+    make_once(&lock, activity, progress, is_done, || {
         fresh_directory(directory)?;
         fill()?;
-        fs::write(&complete, "").or_cannot("write", &complete)
+        fs::write(&marker_file, "").or_cannot("write", &marker_file)
     })
 }
 
 /// Waits for an exclusive lock on `path`. The lock is held until the returned file is dropped.
-fn wait_for_lock(path: &Path, doing: &str, progress: &dyn Fn(&str)) -> Result<File> {
+fn wait_for_lock(path: &Path, activity: &str, progress: &dyn Fn(&str)) -> Result<File> {
     let file = File::create(path).or_cannot("create", path)?;
     let deadline = Instant::now() + LOCK_TIMEOUT;
     let mut has_reported_wait = false;
@@ -92,7 +92,7 @@ fn wait_for_lock(path: &Path, doing: &str, progress: &dyn Fn(&str)) -> Result<Fi
             ),
             Err(TryLockError::WouldBlock) => {
                 if !has_reported_wait {
-                    progress(&format!("waiting for another process that {doing}"));
+                    progress(&format!("waiting for another process that {activity}"));
                     has_reported_wait = true;
                 }
                 std::thread::sleep(LOCK_RETRY_INTERVAL);

@@ -17,11 +17,12 @@ const VENV_TIMEOUT: Duration = Duration::from_secs(180);
 /// How often to check whether a command has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Runs `command` to completion, and returns its stdout and stderr interleaved.
+/// Runs `command` to completion, and returns its stdout and stderr interleaved. `action` completes
+/// the error message "cannot ...".
 pub(crate) fn run(
     mut command: Command,
-    doing: &str,
-    limit: Duration,
+    action: &str,
+    timeout: Duration,
     log: &Path,
 ) -> Result<String> {
     let out = File::create(log).or_cannot("create", log)?;
@@ -32,18 +33,18 @@ pub(crate) fn run(
         .stdin(Stdio::null())
         .stdout(out)
         .stderr(err);
-    if let Err(why) = spawn_and_wait(&mut command, limit) {
+    if let Err(why) = spawn_and_wait(&mut command, timeout) {
         let (command, last) =
             (format_command_line(&command), last_lines(log, LINES_SHOWN));
-        bail!("cannot {doing}: {command}: {why:#}\n{last}");
+        bail!("cannot {action}: {command}: {why:#}\n{last}");
     }
     let output = fs::read(log).or_cannot("read", log)?;
     Ok(String::from_utf8_lossy(&output).into_owned())
 }
 
-fn spawn_and_wait(command: &mut Command, limit: Duration) -> Result<()> {
+fn spawn_and_wait(command: &mut Command, timeout: Duration) -> Result<()> {
     let mut child = command.spawn().context("cannot start it")?;
-    let deadline = Instant::now() + limit;
+    let deadline = Instant::now() + timeout;
     loop {
         match child.try_wait()? {
             Some(status) if status.success() => return Ok(()),
@@ -54,7 +55,7 @@ fn spawn_and_wait(command: &mut Command, limit: Duration) -> Result<()> {
                 // status.
                 let _ = child.kill();
                 let _ = child.wait();
-                bail!("not finished within {} s", limit.as_secs());
+                bail!("not finished within {} s", timeout.as_secs());
             }
         }
     }
@@ -64,8 +65,8 @@ fn spawn_and_wait(command: &mut Command, limit: Duration) -> Result<()> {
 pub(crate) fn create_venv(environment: &Path, log: &Path) -> Result<()> {
     let mut command = Command::new("python3");
     command.args(["-m", "venv"]).arg(environment);
-    let doing = "create a Python environment";
-    run(command, doing, VENV_TIMEOUT, log).map(drop)
+    let action = "create a Python environment";
+    run(command, action, VENV_TIMEOUT, log).map(drop)
 }
 
 /// Formats the command line for messages.
@@ -76,9 +77,9 @@ pub(crate) fn format_command_line(command: &Command) -> String {
 }
 
 /// Returns the last lines of a log file, or an empty string if the file cannot be read.
-pub(crate) fn last_lines(log: &Path, shown: usize) -> String {
+pub(crate) fn last_lines(log: &Path, count: usize) -> String {
     let text = fs::read(log).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
     let lines: Vec<&str> = text.lines().collect();
-    lines[lines.len().saturating_sub(shown)..].join("\n")
+    lines[lines.len().saturating_sub(count)..].join("\n")
 }

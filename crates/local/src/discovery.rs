@@ -63,6 +63,7 @@ async fn fetch_state(
     Ok(serde_json::from_slice(&response.bytes().await?)?)
 }
 
+/// Extracts the tasks of all frameworks from the master's `/state` response.
 pub(crate) fn tasks(state: &Value) -> Vec<Task> {
     let mut found = Vec::new();
     for framework in list(&state["frameworks"]) {

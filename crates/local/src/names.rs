@@ -59,9 +59,9 @@ pub async fn serve(listen: Ipv4Addr, master: SocketAddrV4) -> io::Result<!> {
             changed = tasks.changed() => changed.map_err(io::Error::other)?,
         }
         zone.records = names(&tasks.borrow());
-        let wanted = vip_keys(&tasks.borrow());
-        vips.retain(|(key, _)| wanted.contains(key));
-        for key in wanted {
+        let current_vip_keys = vip_keys(&tasks.borrow());
+        vips.retain(|(key, _)| current_vip_keys.contains(key));
+        for key in current_vip_keys {
             // All VIPs share one address, so a second VIP on the same port gets no name.
             let address = SocketAddrV4::new(listen, key.1);
             let is_started = vips.iter().any(|it| it.0 == key);
@@ -120,20 +120,24 @@ fn vip_keys(tasks: &[Task]) -> Vec<VipKey> {
 /// query has a header and a question, and the response repeats the question.
 fn answer(message: &[u8], zone: &mut Zone) -> Option<Vec<u8>> {
     let mut labels = Vec::new();
-    let mut at = HEADER_BYTES;
+    let mut offset = HEADER_BYTES;
     loop {
-        let length = usize::from(*message.get(at)?);
-        at += 1;
+        let length = usize::from(*message.get(offset)?);
+        offset += 1;
         if length == 0 {
             break;
         }
-        let label = message.get(at..at + length)?;
+        let label = message.get(offset..offset + length)?;
         labels.push(std::str::from_utf8(label).ok()?.to_ascii_lowercase());
-        at += length;
+        offset += length;
     }
-    let kind = message.get(at..at + TYPE_A_CLASS_IN.len())?;
+    let type_and_class = message.get(offset..offset + TYPE_A_CLASS_IN.len())?;
     let found = zone.resolve(&labels.join("."), Instant::now());
-    let address = if kind == TYPE_A_CLASS_IN { found } else { None };
+    let address = if type_and_class == TYPE_A_CLASS_IN {
+        found
+    } else {
+        None
+    };
 
     const AUTHORITATIVE_RESPONSE: u8 = 0x85;
     const NXDOMAIN: u8 = 3;
@@ -141,7 +145,7 @@ fn answer(message: &[u8], zone: &mut Zone) -> Option<Vec<u8>> {
     let answers = u8::from(address.is_some());
     let mut answer = message.get(..2)?.to_vec();
     answer.extend([AUTHORITATIVE_RESPONSE, error, 0, 1, 0, answers, 0, 0, 0, 0]);
-    answer.extend(&message[HEADER_BYTES..at + TYPE_A_CLASS_IN.len()]);
+    answer.extend(&message[HEADER_BYTES..offset + TYPE_A_CLASS_IN.len()]);
     if let Some(address) = address {
         // A pointer to the name in the question.
         answer.extend([0xC0, u8::try_from(HEADER_BYTES).ok()?]);
@@ -181,23 +185,23 @@ mod tests {
 
     #[test]
     fn the_newest_address_of_a_task_is_told() {
-        let mut known = Zone {
+        let mut zone = Zone {
             records: names(&tasks(&sample_state(|_| {}))),
             ..Zone::default()
         };
-        assert!(known.records.contains_key("etcd-0-server.team.aetcd.mesos"));
+        assert!(zone.records.contains_key("etcd-0-server.team.aetcd.mesos"));
 
         let name = format!("Etcd-0-server.team-aetcd.{DOMAIN}");
-        let found = answer(&question(&name, 1), &mut known).unwrap();
+        let found = answer(&question(&name, 1), &mut zone).unwrap();
         assert_eq!(found[..8], [7, 8, 0x85, 0, 0, 1, 0, 1]);
         assert_eq!(found[found.len() - 4..], [127, 0, 0, 1]);
 
         // An AAAA query for a known name gets an empty answer, not NXDOMAIN.
-        let found = answer(&question(&name, 28), &mut known).unwrap();
+        let found = answer(&question(&name, 28), &mut zone).unwrap();
         assert_eq!(found[..8], [7, 8, 0x85, 0, 0, 1, 0, 0]);
-        let found = answer(&question("example.org", 1), &mut known).unwrap();
+        let found = answer(&question("example.org", 1), &mut zone).unwrap();
         assert_eq!(found[..8], [7, 8, 0x85, 3, 0, 1, 0, 0]);
-        assert_eq!(answer(&[1, 2, 3], &mut known), None);
+        assert_eq!(answer(&[1, 2, 3], &mut zone), None);
     }
 
     #[test]

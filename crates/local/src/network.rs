@@ -140,15 +140,15 @@ impl HostNetwork {
         self.run(&script, host.octets()[3], scratch)
     }
 
-    /// Limits a host's traffic to etcd's peer port to `bytes` per second. `None` removes the limit.
+    /// Limits a host's traffic to etcd's peer port to `bytes_per_second`. `None` removes the limit.
     pub fn limit_peers(
         self,
         host: Ipv4Addr,
-        bytes: Option<u32>,
+        bytes_per_second: Option<u32>,
         scratch: &Path,
     ) -> Result<()> {
-        let script = match bytes {
-            Some(bytes) => format!("bytes={bytes}{LIMIT_PEERS}"),
+        let script = match bytes_per_second {
+            Some(bytes_per_second) => format!("bytes={bytes_per_second}{LIMIT_PEERS}"),
             None => "tc -n $net-$host qdisc delete dev eth0 root".to_owned(),
         };
         self.run(&script, host.octets()[3], scratch)
@@ -157,17 +157,18 @@ impl HostNetwork {
     /// Removes whatever exists of a network. All processes in it must have exited.
     pub fn remove(number: u8) -> Result<()> {
         let network = HostNetwork(number);
-        let switch = network.name();
-        let hosts = format!("{switch}-");
-        if Path::new("/sys/class/net").join(&switch).exists() {
+        let bridge_namespace = network.name();
+        let host_prefix = format!("{bridge_namespace}-");
+        if Path::new("/sys/class/net").join(&bridge_namespace).exists() {
             // Delete the link explicitly, because it would outlive its namespace for a short time.
             let mut command = Command::new("ip");
-            command.args(["link", "delete", &switch]);
+            command.args(["link", "delete", &bridge_namespace]);
             command.status().or_cannot("run", "ip")?;
         }
         for entry in fs::read_dir(NAMESPACES).into_iter().flatten().flatten() {
             let name = entry.file_name();
-            let is_ours = |name: &str| name == switch || name.starts_with(&hosts);
+            let is_ours =
+                |name: &str| name == bridge_namespace || name.starts_with(&host_prefix);
             if name.to_str().is_some_and(is_ours) {
                 let mut command = Command::new("ip");
                 command.args(["netns", "delete"]).arg(&name);

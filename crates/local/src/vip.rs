@@ -53,8 +53,8 @@ impl Vip {
             let mut balancer = Balancer::default();
             while let Ok((client, _)) = listener.accept().await {
                 let eligible = backends(&tasks.borrow(), &key);
-                if let Some((backend, open)) = balancer.select(&eligible) {
-                    tokio::spawn(forward(client, backend, open));
+                if let Some((backend, connection_guard)) = balancer.select(&eligible) {
+                    tokio::spawn(forward(client, backend, connection_guard));
                 }
             }
         });
@@ -83,7 +83,7 @@ fn backends(tasks: &[Task], key: &VipKey) -> Vec<SocketAddrV4> {
 async fn forward(
     mut client: TcpStream,
     backend: SocketAddrV4,
-    _open: Arc<()>,
+    _connection_guard: Arc<()>,
 ) -> io::Result<()> {
     let mut server = TcpStream::connect(backend).await?;
     client.set_nodelay(true)?;

@@ -150,6 +150,8 @@ impl Security {
         flags
     }
 
+    /// Returns the flags that masters and agents share. `files` pairs a flag with the name of its
+    /// security file.
     fn flags(&self, ip: Ipv4Addr, files: &[(&str, &str)]) -> Vec<String> {
         let files = files
             .iter()
@@ -211,11 +213,11 @@ impl Security {
     /// Creates a certificate for `subject`, or the CA if `subject` is `None`. All loopback
     /// connections come from `localhost`, so each issued certificate includes that name too.
     fn create_certificate(&self, name: &str, subject: Option<&str>) -> Result<()> {
-        let signed = subject.map_or(String::new(), |subject| {
+        let signing_arguments = subject.map_or(String::new(), |subject| {
             format!("-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName={subject},DNS:localhost")
         });
         let arguments = format!(
-            "req -x509 -newkey rsa:2048 -nodes -days 2 -subj /O={name} -keyout {name}.key -out {name}.crt {signed}"
+            "req -x509 -newkey rsa:2048 -nodes -days 2 -subj /O={name} -keyout {name}.key -out {name}.crt {signing_arguments}"
         );
         let mut openssl = Command::new("openssl");
         openssl

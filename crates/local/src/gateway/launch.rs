@@ -47,11 +47,11 @@ pub(super) async fn launch(services: &Services, service: &Service) -> Result<Lau
     fs::create_dir_all(&sandbox)?;
     let user = user_to_switch_to(services, service)?;
     fetch(service, &sandbox).await?;
-    let mut as_user = Vec::new();
+    let mut setpriv_prefix = Vec::new();
     if let Some(User { uid, gid, .. }) = user {
         chown(&sandbox, Some(uid), Some(gid))?;
         // Changing the user clears the parent-death signal that `guard` has set, so set it again.
-        as_user = vec![
+        setpriv_prefix = vec![
             "setpriv".to_owned(),
             format!("--reuid={uid}"),
             format!("--regid={gid}"),
@@ -67,7 +67,7 @@ pub(super) async fn launch(services: &Services, service: &Service) -> Result<Lau
         .args(["guard", "--die-with", &std::process::id().to_string()])
         .arg("--")
         .args(cgroup.iter().flat_map(SchedulerCgroup::enter))
-        .args(as_user)
+        .args(setpriv_prefix)
         .args(["/bin/sh", "-c", command])
         .current_dir(&sandbox)
         .envs(environment(services, service, &sandbox)?)
@@ -158,13 +158,13 @@ fn environment(
 /// out.
 fn resolve_master(services: &Services, variable: &str, value: &str) -> String {
     let layout = &services.layout;
-    let names_master = value.contains("://master.mesos");
-    let is_replaced = names_master || services.strict.is_none();
+    let has_default_master_host = value.contains("://master.mesos");
+    let needs_local_address = has_default_master_host || services.strict.is_none();
     match (variable, services.strict) {
-        ("ETCDFW_SCHEDULER__MASTERS", _) if is_replaced => {
+        ("ETCDFW_SCHEDULER__MASTERS", _) if needs_local_address => {
             layout.master_address().to_string()
         }
-        ("ETCDFW_SCHEDULER__DCOS_URL", _) if is_replaced => {
+        ("ETCDFW_SCHEDULER__DCOS_URL", _) if needs_local_address => {
             format!("http://{}", layout.gateway_address())
         }
         ("ETCDFW_SCHEDULER__ZOOKEEPER", Some(strict)) => {

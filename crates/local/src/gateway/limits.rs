@@ -15,6 +15,8 @@ use crate::mesos::SchedulerCgroup;
 /// Mesos' default for `--container_disk_watch_interval`.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
+/// Creates the cgroups that limit the service's scheduler, or returns `None` if limits are not
+/// enforced.
 pub(super) fn cgroup(
     layout: &Layout,
     service: &Service,

@@ -32,14 +32,16 @@ pub(super) async fn answer(
     if let Some(app) = path.strip_prefix("apps/") {
         return handle_app_request(&gateway, &method, app, query.force, &body).await;
     }
-    let all = services.all();
+    let all_services = services.all();
     let body = match (method, path) {
         (Method::GET, "apps") => {
-            let apps: Vec<Value> =
-                all.iter().map(|service| app(services, service)).collect();
+            let apps: Vec<Value> = all_services
+                .iter()
+                .map(|service| app(services, service))
+                .collect();
             json!({"apps": apps})
         }
-        (Method::GET, "deployments") => all
+        (Method::GET, "deployments") => all_services
             .iter()
             .filter_map(|service| deployment(services, service))
             .collect(),
@@ -59,13 +61,13 @@ async fn handle_app_request(
     body: &[u8],
 ) -> Response {
     let services = &gateway.services;
-    let restarted = path.strip_suffix("/restart");
-    let id = app_id(restarted.unwrap_or(path));
+    let restart_path = path.strip_suffix("/restart");
+    let id = app_id(restart_path.unwrap_or(path));
     let Some(service) = services.find(&id) else {
         let body = json!({"message": format!("App '{id}' does not exist")});
         return (StatusCode::NOT_FOUND, Json(body)).into_response();
     };
-    match (method, restarted) {
+    match (method, restart_path) {
         (&Method::GET, None) => {
             return Json(json!({"app": app(services, &service)})).into_response();
         }
@@ -82,19 +84,20 @@ async fn handle_app_request(
 /// what an upgrade on open DC/OS sends. The real Marathon also accepts partial updates.
 async fn update(
     gateway: &Gateway,
-    before: &Service,
+    current: &Service,
     force: bool,
     body: &[u8],
 ) -> Response {
     let app = serde_json::from_slice(body).unwrap_or_default();
-    let after = cosmos::service_from_labels(gateway, app).await;
-    let Some(after) = after.filter(|after| after.id() == before.id()) else {
+    let updated = cosmos::service_from_labels(gateway, app).await;
+    let Some(updated) = updated.filter(|updated| updated.id() == current.id()) else {
         let body = json!({"message": "Object is not valid"});
         return (StatusCode::UNPROCESSABLE_ENTITY, Json(body)).into_response();
     };
-    let body = json!({"deploymentId": after.deployment_id(), "version": after.version});
-    let is_locked = !force && gateway.services.instance(before).is_deploying;
-    if is_locked || !gateway.services.change(after) {
+    let body =
+        json!({"deploymentId": updated.deployment_id(), "version": updated.version});
+    let is_locked = !force && gateway.services.instance(current).is_deploying;
+    if is_locked || !gateway.services.change(updated) {
         let body = json!({"message": "App is locked by one or more deployments."});
         return (StatusCode::CONFLICT, Json(body)).into_response();
     }
@@ -120,14 +123,14 @@ fn app(services: &Services, service: &Service) -> Value {
                 }
                 TaskState::Dropped => ("TASK_DROPPED", None),
             };
-            let mut listed = json!({
+            let mut task_json = json!({
                 "id": service.task_id(), "appId": service.id(), "state": state,
                 "host": services.layout.api_address().ip(), "ports": [task.port],
             });
             if let Some(version) = version {
-                listed["version"] = json!(version);
+                task_json["version"] = json!(version);
             }
-            listed
+            task_json
         })
         .collect();
     let mut app = service.app.clone();
@@ -149,13 +152,14 @@ fn app(services: &Services, service: &Service) -> Value {
 /// Checks an app ID against the rules of Marathon's `PathId`. The error is the reason why Marathon
 /// would reject it.
 pub(super) fn validate_id(id: &str) -> Result<(), &'static str> {
-    let is_plain = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
+    let is_lowercase_or_digit =
+        |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     let is_label = |label: &str| {
-        label.starts_with(is_plain)
-            && label.ends_with(is_plain)
+        label.starts_with(is_lowercase_or_digit)
+            && label.ends_with(is_lowercase_or_digit)
             && label
                 .chars()
-                .all(|letter| is_plain(letter) || letter == '-')
+                .all(|letter| is_lowercase_or_digit(letter) || letter == '-')
     };
     if !id.trim_start_matches('/').split(['/', '.']).all(is_label) {
         return Err("must consist of lower-case letters, digits, dots and inner dashes");

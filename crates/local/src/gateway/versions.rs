@@ -10,18 +10,20 @@ use super::problem::Problem;
 type Offered = [(Package, String)];
 
 /// Each version of a package, with its `releaseVersion`.
-pub(super) fn all(offered: &Offered, package: &Package) -> Value {
-    let same = offered.iter().filter(|(it, _)| it.name() == package.name());
+pub(super) fn all(available: &Offered, package: &Package) -> Value {
+    let same = available
+        .iter()
+        .filter(|(it, _)| it.name() == package.name());
     same.map(|(it, _)| (it.version(), it.0["releaseVersion"].to_string()))
         .collect()
 }
 
 /// Returns the versions to which a service of this package may be upgraded or downgraded, in
 /// Cosmos' JSON format.
-pub(super) fn update_paths(offered: &Offered, package: &Package) -> Value {
-    let versions = |leads: fn(&Package, &Package) -> bool| -> Vec<&str> {
-        let reached = offered.iter().filter(|(it, _)| leads(package, it));
-        reached.map(|(it, _)| it.version()).collect()
+pub(super) fn update_paths(available: &Offered, package: &Package) -> Value {
+    let versions = |has_path: fn(&Package, &Package) -> bool| -> Vec<&str> {
+        let reachable = available.iter().filter(|(it, _)| has_path(package, it));
+        reachable.map(|(it, _)| it.version()).collect()
     };
     json!({
         "upgradesTo": versions(Package::upgrades_to),
@@ -57,9 +59,9 @@ mod tests {
             json!({"version": "3", "upgradesFrom": ["1", "2"], "downgradesTo": ["2"]}),
         ]
         .map(Package);
-        let offered = [&three, &two, &one].map(|it| (it.clone(), String::new()));
+        let available = [&three, &two, &one].map(|it| (it.clone(), String::new()));
         let expected = json!({"upgradesTo": ["3", "2"], "downgradesTo": []});
-        assert_eq!(update_paths(&offered, &one), expected);
+        assert_eq!(update_paths(&available, &one), expected);
         let allowed =
             [&one, &two, &three].map(|to| validate_version_change(&three, to).is_ok());
         assert_eq!(allowed, [false, true, true]);

@@ -13,6 +13,7 @@ use crate::commands::run;
 use crate::setup::conda;
 
 impl MesosPrograms {
+    /// Returns these binaries linked with OpenSSL, and links them first if that has not been done.
     pub(crate) fn with_openssl(
         &self,
         cache: &Path,

@@ -34,17 +34,19 @@ pub fn root_of(
     let cached = cache.join([&["debian", release], packages].concat().join("-"));
     let log = cache.join("debian.log");
     let lock = cache.join("debian.lock");
-    let is_there = || cached.is_dir();
-    make_once(&lock, "downloads a Debian", progress, is_there, || {
+    let is_cached = || cached.is_dir();
+    make_once(&lock, "downloads a Debian", progress, is_cached, || {
         machine::ensure_programs(&[(TOOL, TOOL)], cache, progress)?;
         progress("downloading a Debian to test packages in");
         let unfinished = fresh_directory(&cache.join("debian-unfinished"))?;
-        let mut make = Command::new(TOOL);
-        make.args(
+        let mut debootstrap = Command::new(TOOL);
+        debootstrap.args(
             (!packages.is_empty()).then(|| format!("--include={}", packages.join(","))),
         );
-        make.args(["--variant=minbase", release]).arg(&unfinished);
-        run(make, "make a Debian", INSTALL_TIMEOUT, &log)?;
+        debootstrap
+            .args(["--variant=minbase", release])
+            .arg(&unfinished);
+        run(debootstrap, "make a Debian", INSTALL_TIMEOUT, &log)?;
         fs::rename(&unfinished, &cached).or_cannot("move", &unfinished)
     })?;
     let mut copy = Command::new("cp");

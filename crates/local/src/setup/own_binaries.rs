@@ -19,14 +19,14 @@ const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const OUTPUT_DIRECTORY: &str = "x86_64-unknown-linux-gnu/debug";
 
 /// Returns the directory with the scheduler, executor and CLI. Builds them first unless they are
-/// all in `beside`, the directory of `etcd-local`.
+/// all in `install_dir`, the directory of `etcd-local`.
 pub(crate) fn ensure(
-    beside: &Path,
+    install_dir: &Path,
     cache: &Path,
     progress: &dyn Fn(&str),
 ) -> Result<PathBuf> {
-    if has_all_binaries(beside) {
-        return Ok(beside.to_owned());
+    if has_all_binaries(install_dir) {
+        return Ok(install_dir.to_owned());
     }
     let source = Path::new(SOURCE);
     ensure!(
@@ -39,7 +39,7 @@ pub(crate) fn ensure(
     let revision = source.components().rev().nth(4);
     let revision = revision.context("the source has no directory")?.as_os_str();
     let target = cache.join("own-programs").join(revision);
-    let built = target.join(OUTPUT_DIRECTORY);
+    let output_dir = target.join(OUTPUT_DIRECTORY);
     let build = || {
         progress("building scheduler, executor and command line (about 4 minutes, once)");
         run(
@@ -50,7 +50,7 @@ pub(crate) fn ensure(
         cargo
             .args(["build", "--locked", "--workspace", "--target-dir"])
             .arg(&target)
-            .args(BINARIES.iter().flat_map(|program| ["--bin", program]));
+            .args(BINARIES.iter().flat_map(|binary| ["--bin", binary]));
         run(source, cargo)
     };
     let lock = cache.join("own-programs.lock");
@@ -58,23 +58,23 @@ pub(crate) fn ensure(
         &lock,
         "builds the scheduler",
         progress,
-        || has_all_binaries(&built),
+        || has_all_binaries(&output_dir),
         build,
     )?;
-    Ok(built)
+    Ok(output_dir)
 }
 
 fn has_all_binaries(directory: &Path) -> bool {
-    let mut programs = BINARIES.iter();
-    programs.all(|program| directory.join(program).is_file())
+    let mut binaries = BINARIES.iter();
+    binaries.all(|binary| directory.join(binary).is_file())
 }
 
 /// Runs a command in the source directory. Its output is shown to the user, because a build takes
 /// minutes.
 fn run(source: &Path, mut command: Command) -> Result<()> {
-    let program = command.get_program().to_owned();
-    let ended = command.current_dir(source).status();
-    let ended = ended.with_context(|| format!("cannot start {}", program.display()))?;
-    ensure!(ended.success(), "{} ended with {ended}", program.display());
+    let binary = command.get_program().to_owned();
+    let status = command.current_dir(source).status();
+    let status = status.with_context(|| format!("cannot start {}", binary.display()))?;
+    ensure!(status.success(), "{} ended with {status}", binary.display());
     Ok(())
 }

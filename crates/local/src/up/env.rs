@@ -38,36 +38,36 @@ pub(super) fn write(
     layout: &Layout,
     service: &str,
     status: Option<&ServiceStatus>,
-    programs: &Path,
+    binary_dir: &Path,
     etcdctl: &Path,
 ) -> Result<()> {
     let endpoints = match status {
         Some(status) => progress::endpoints(status),
         None => default_endpoints(layout)?,
     };
-    let client = client_variables(layout, &endpoints);
-    let refresh = format!(
+    let client_exports = client_variables(layout, &endpoints);
+    let refresh_command = format!(
         "eval \"$({} client-env --root {} {} {} 2>/dev/null)\"",
         quoted(HelperProgram::find()?.path().as_os_str()),
         quoted(layout.root().as_os_str()),
         quoted(OsStr::new(service)),
-        quoted(programs.as_os_str())
+        quoted(binary_dir.as_os_str())
     );
     // For the default service name, set no variable, so that `dcos config set etcd.service_name`
     // takes effect.
-    let name = match service {
+    let name_export = match service {
         "etcd" => String::new(),
         name => format!("export DCOS_ETCD_SERVICE_NAME={name}\n"),
     };
     let text = format!(
-        "unset {}\nexport DCOS_URL=http://{}\nexport DCOS_ACS_TOKEN={}\n{name}\
-         export MESOS_MASTER={}\n{client}{refresh}\n\
+        "unset {}\nexport DCOS_URL=http://{}\nexport DCOS_ACS_TOKEN={}\n{name_export}\
+         export MESOS_MASTER={}\n{client_exports}{refresh_command}\n\
          export PATH={}:{}:\"$PATH\"\n",
         OTHER_CLUSTER_VARIABLES.join(" "),
         layout.gateway_address(),
         layout.token()?,
         layout.master_address(),
-        quoted(programs.as_os_str()),
+        quoted(binary_dir.as_os_str()),
         quoted(dcos_client::directory(layout).as_os_str()),
     );
     let directory = dcos_client::directory(layout);
@@ -145,10 +145,10 @@ mod tests {
     #[test]
     fn lines_of_the_documents_work_in_a_shell_with_the_variables() {
         let directory = tempfile::tempdir().unwrap();
-        let program = directory.path().join("it's etcdctl");
+        let fake_etcdctl = directory.path().join("it's etcdctl");
         let script = "#!/bin/sh\necho \"$ETCDCTL_ENDPOINTS,$ETCDCTL_CACERT,$*\"\n";
-        etcd_launch::write_executable(&program, script).unwrap();
-        let wrapper = wrapper_script(&["env".into()], &program);
+        etcd_launch::write_executable(&fake_etcdctl, script).unwrap();
+        let wrapper = wrapper_script(&["env".into()], &fake_etcdctl);
         etcd_launch::write_executable(&directory.path().join("etcdctl"), wrapper)
             .unwrap();
         let check = |line: &str, expected: &str| {
@@ -161,8 +161,8 @@ mod tests {
                 .env("ETCDCTL_ENDPOINTS", "a")
                 .env("ETCDCTL_CACERT", "b");
             let output = shell.args(["-c", &text]).output().unwrap();
-            let said = String::from_utf8_lossy(&output.stdout);
-            assert_eq!(said, format!("{expected}\na\n"), "{output:?}");
+            let stdout = String::from_utf8_lossy(&output.stdout);
+            assert_eq!(stdout, format!("{expected}\na\n"), "{output:?}");
         };
         check("etcdctl put x y", "a,b,put x y");
         check("etcdctl --endpoints=c get x", ",b,--endpoints=c get x");

@@ -10,11 +10,11 @@ use serde_json::Value;
 use crate::layout::Layout;
 use crate::setup::etcd::{self, EtcdBinaries, RELEASES};
 
-/// Returns the package's releases, the default first. `asked` are the versions of `--releases`.
+/// Returns the package's releases, the default first. `requested` are the versions of `--releases`.
 pub(super) fn ensure(
     layout: &Layout,
     cache: &Path,
-    asked: &[String],
+    requested: &[String],
     options: Option<&Value>,
     progress: &dyn Fn(&str),
 ) -> Result<Vec<EtcdBinaries>> {
@@ -26,14 +26,14 @@ pub(super) fn ensure(
     let default = existing.first().map(String::as_str).or(from_options);
     let default = etcd::ensure(cache, default, progress)?;
     existing.retain(|version| etcd::is_cached(cache, version));
-    let mut wanted: Vec<&str> = asked
+    let mut required: Vec<&str> = requested
         .iter()
         .map(|version| etcd::release_of(version))
         .collect();
-    wanted.extend(from_options);
+    required.extend(from_options);
 
     let mut releases = Vec::new();
-    for version in additional_releases(&default.version, &wanted, &existing)? {
+    for version in additional_releases(&default.version, &required, &existing)? {
         releases.push(etcd::ensure_release(cache, &version.to_string(), progress)?);
     }
     releases.insert(0, default);
@@ -42,7 +42,7 @@ pub(super) fn ensure(
 
 /// Returns the etcd release that the service options require, or `None` if they require none or set
 /// `etcd.uri`.
-fn release_required_by(options: &Value, is_new: bool) -> Option<&str> {
+fn release_required_by(options: &Value, is_new_cluster: bool) -> Option<&str> {
     let text = |key: &str| {
         options["etcd"][key]
             .as_str()
@@ -51,7 +51,7 @@ fn release_required_by(options: &Value, is_new: bool) -> Option<&str> {
     if text("uri").is_some() {
         return None;
     }
-    let needs_v2 = is_new && options["etcd"]["enable_v2"] == true;
+    let needs_v2 = is_new_cluster && options["etcd"]["enable_v2"] == true;
     match text("version") {
         Some(version) => Some(etcd::release_of(version)),
         None if needs_v2 => Some(etcd::release_of("3.5")),
@@ -60,10 +60,10 @@ fn release_required_by(options: &Value, is_new: bool) -> Option<&str> {
 }
 
 /// Returns the releases to include in addition to the default, one for each minor version. Minor
-/// versions between the wanted ones are included too, because an upgrade cannot skip them.
+/// versions between the required ones are included too, because an upgrade cannot skip them.
 fn additional_releases(
     default: &str,
-    wanted: &[&str],
+    required: &[&str],
     existing: &[String],
 ) -> Result<Vec<EtcdVersion>> {
     let parse = |text: &str| {
@@ -72,7 +72,7 @@ fn additional_releases(
         })
     };
     let mut versions = vec![parse(default)?];
-    for version in wanted {
+    for version in required {
         versions.push(parse(version)?);
     }
     let minors = || versions.iter().map(|version| version.minor);
@@ -104,9 +104,9 @@ mod tests {
 
     #[test]
     fn only_what_is_asked_for_is_built_with_the_steps_between() {
-        let built = |default, wanted: &[&str]| {
+        let built = |default, required: &[&str]| {
             Vec::from_iter(
-                additional_releases(default, wanted, &[])
+                additional_releases(default, required, &[])
                     .unwrap()
                     .iter()
                     .map(ToString::to_string),
