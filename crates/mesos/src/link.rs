@@ -66,11 +66,11 @@ impl Link {
         self.is_open && self.attempt == attempt
     }
 
-    /// Starts the next attempt, which times out unless it has subscribed by `until`.
-    pub(crate) fn open(&mut self, until: Instant) -> Attempt {
+    /// Starts the next attempt, which times out unless it has subscribed by `deadline`.
+    pub(crate) fn open(&mut self, deadline: Instant) -> Attempt {
         self.attempt = Attempt(self.attempt.0 + 1);
         self.is_open = true;
-        self.due = Some(until);
+        self.due = Some(deadline);
         self.decoder = RecordDecoder::new(DEFAULT_MAX_RECORD_BYTES);
         self.attempt
     }

@@ -136,6 +136,7 @@ fn read_key_pair(
     }
 }
 
+/// Supplies the client certificate, and verifies the server under its name or its alias.
 #[derive(Debug)]
 struct Handshake {
     inner: Arc<dyn ServerCertVerifier>,
