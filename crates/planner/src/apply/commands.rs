@@ -21,10 +21,15 @@ use crate::model::target::Target;
 use crate::model::time::Timestamp;
 
 impl Model {
-    pub(super) fn apply_command(&mut self, command: Command, by: &str, now: Timestamp) {
+    pub(super) fn apply_command(
+        &mut self,
+        command: Command,
+        requester: &str,
+        now: Timestamp,
+    ) {
         let before = self.state.clone();
-        self.change_state(command.clone(), by.to_owned(), now);
-        operations::start(&mut self.state, &before, &command, by, now);
+        self.change_state(command.clone(), requester.to_owned(), now);
+        operations::start(&mut self.state, &before, &command, requester, now);
     }
 
     fn change_state(&mut self, command: Command, by: String, now: Timestamp) {
@@ -109,7 +114,7 @@ impl Model {
 
     fn restore_request(
         &self,
-        by: String,
+        requester: String,
         fenced: &[SlotName],
         now: Timestamp,
     ) -> RestoreRequest {
@@ -118,7 +123,7 @@ impl Model {
             .filter_map(|name| self.state.slots().get(*name));
         RestoreRequest {
             fenced: slots.map(Slot::id).collect(),
-            ..RestoreRequest::new(Initiator::Operator(by), now)
+            ..RestoreRequest::new(Initiator::Operator(requester), now)
         }
     }
 

@@ -34,9 +34,9 @@ enum Rank {
 }
 
 fn rank(code: Code) -> Rank {
-    let row = code.declaration();
-    match row.category {
-        _ if row.deadline == Some(Deadline::Operator) => Rank::Independent,
+    let declaration = code.declaration();
+    match declaration.category {
+        _ if declaration.deadline == Some(Deadline::Operator) => Rank::Independent,
         Category::Waiting(Progress::Queued) => Rank::Queued,
         Category::Waiting(Progress::Pending) => Rank::Pending,
         _ => Rank::Independent,
@@ -48,16 +48,16 @@ fn rank(code: Code) -> Rank {
 /// A pod that is out of service until an operator acts blocks only queued waits, and waits that
 /// depend on other members.
 fn blocks(subject: &Subject, cause: Code, wait: Code) -> bool {
-    let is_of_plan = matches!(
+    let is_plan_level_cause = matches!(
         cause,
         Code::AwaitsApproval
             | Code::ClientsRenew
             | Code::ClientsSwitch
             | Code::Interrupted
     );
-    let is_pod_out = matches!(subject, Subject::Pod(_))
+    let is_pod_out_of_service = matches!(subject, Subject::Pod(_))
         && cause.declaration().deadline == Some(Deadline::Operator)
-        && !is_of_plan;
+        && !is_plan_level_cause;
     let needs_other_pods = rank(wait) == Rank::Queued
         || matches!(
             wait,
@@ -66,25 +66,25 @@ fn blocks(subject: &Subject, cause: Code, wait: Code) -> bool {
                 | Code::RemovalBlocked
                 | Code::StopWouldCostQuorum
         );
-    rank(cause) > rank(wait) && (!is_pod_out || needs_other_pods)
+    rank(cause) > rank(wait) && (!is_pod_out_of_service || needs_other_pods)
 }
 
 /// Updates the timers of all waits. Called after each planner pass, with the waiting reasons of its
 /// decision.
 pub(super) fn record_pass(
     model: &mut Model,
-    of_pods: impl IntoIterator<Item = (SlotName, WaitingReason)>,
-    of_service: Option<WaitingReason>,
+    pod_reasons: impl IntoIterator<Item = (SlotName, WaitingReason)>,
+    service_reason: Option<WaitingReason>,
 ) {
-    let of_plans = PlanName::ALL.into_iter().filter_map(|plan| {
+    let plan_reasons = PlanName::ALL.into_iter().filter_map(|plan| {
         let reason = changes::of(plan).activity_outside_steps(model)?;
         Some((Subject::Plan(plan.to_string()), reason))
     });
-    let reasons: Vec<(Subject, WaitingReason)> = of_pods
+    let reasons: Vec<(Subject, WaitingReason)> = pod_reasons
         .into_iter()
         .map(|(pod, reason)| (pod.into(), reason))
-        .chain(of_service.map(|reason| (Subject::Service, reason)))
-        .chain(of_plans)
+        .chain(service_reason.map(|reason| (Subject::Service, reason)))
+        .chain(plan_reasons)
         .collect();
 
     let now = model.clock;
@@ -156,6 +156,8 @@ fn database_bytes(model: &Model) -> u64 {
     planned::database_bytes(model).max(restored)
 }
 
+/// Returns the counters that show whether work advances. A change of any of them restarts the
+/// wait's timer.
 fn progress(model: &Model, subject: &Subject) -> ProgressMark {
     let reports = model
         .observed

@@ -96,27 +96,27 @@ impl Model {
         self.update_derived_state(self.clock);
     }
 
-    fn apply_probe(&mut self, index: SlotName, mut probe: Probe) {
-        if !self.runs(index) {
+    fn apply_probe(&mut self, pod: SlotName, mut probe: Probe) {
+        if !self.runs(pod) {
             // The probe result is late: the member has since been replaced or has left.
             return;
         }
-        let probed = self.state.reservation_of(index).cloned();
+        let probed_reservation = self.state.reservation_of(pod).cloned();
         if let Ok(answer) = &probe.answer {
             adoption::learn_members(self, answer, self.clock);
         }
-        if self.state.reservation_of(index) != probed.as_ref() {
+        if self.state.reservation_of(pod) != probed_reservation.as_ref() {
             // The member list in this answer has given the slot's name to another reservation, so
             // the result does not belong to this slot.
             return;
         }
-        answers::validate(self, index, &mut probe);
+        answers::validate(self, pod, &mut probe);
         if let Ok(answer) = &probe.answer {
-            reached::note_answer(self, index, answer, self.clock);
-            self.state.set_volume_fault(index, None);
-            self.change_slot(index, |slot| slot.note(|it| it.host_gone = false));
+            reached::note_answer(self, pod, answer, self.clock);
+            self.state.set_volume_fault(pod, None);
+            self.change_slot(pod, |slot| slot.note(|it| it.host_gone = false));
         }
-        history::record_probe(self, index, probe);
+        history::record_probe(self, pod, probe);
         self.forget_leader_moves();
     }
 
@@ -126,20 +126,20 @@ impl Model {
     /// For a member that is not being stopped, the request also expires in time for the next
     /// attempt to defragment it.
     fn forget_leader_moves(&mut self) {
-        for (index, asked_at) in
+        for (pod, requested_at) in
             self.seen_by_slot(|seen| seen.leader_transfer_requested_at)
         {
-            let has_moved = quorum::leader(self).is_some()
-                && !quorum::leads(self, &self.state, index);
+            let has_moved =
+                quorum::leader(self).is_some() && !quorum::leads(self, &self.state, pod);
             let is_stopping = self
                 .state
                 .slots()
-                .get(index)
+                .get(pod)
                 .is_some_and(crate::model::state::Slot::is_stop_requested);
             let has_expired =
-                !is_stopping && self.clock.since(asked_at) >= DEFRAGMENT_AGAIN_AFTER;
+                !is_stopping && self.clock.since(requested_at) >= DEFRAGMENT_AGAIN_AFTER;
             if has_moved || has_expired {
-                self.update_seen(index, |seen| seen.leader_transfer_requested_at = None);
+                self.update_seen(pod, |seen| seen.leader_transfer_requested_at = None);
             }
         }
     }

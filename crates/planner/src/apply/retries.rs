@@ -24,6 +24,7 @@ const EXPIRES_AFTER: Duration = Duration::from_secs(10);
 /// scheduler is not avoiding.
 const OPERATION_EXPIRES_AFTER: Duration = Duration::from_secs(600);
 
+/// Returns the call whose attempts this effect counts towards, or `None` if it has no backoff here.
 fn call_of(effect: &Effect) -> Option<Call> {
     Some(match effect {
         // A reader task, which only inspects a volume, has its own backoff and must not delay the
@@ -150,11 +151,12 @@ pub(super) fn record_issued(model: &mut Model, effect: &Effect) {
     if kind == OperationKind::Reserve {
         attempts.reservations.clear();
     }
-    let is_same = !attempts
+    let is_same_request = !attempts
         .reservations
         .insert(placement.reservation_id.clone())
         || kind == OperationKind::Reserve;
-    let is_repeated = attempts.count > 0 && (is_same || attempts.refusal.is_some());
+    let is_repeated =
+        attempts.count > 0 && (is_same_request || attempts.refusal.is_some());
     if let Some(streak) = retries.streaks.get_mut(pod) {
         streak.last_at = now;
     } else if is_repeated {
@@ -240,15 +242,15 @@ pub(super) fn forget_finished(model: &mut Model) {
         let unused_for = model.clock.since(attempts.backoff_ends_at(*call));
         match *call {
             Call::Operation(pod, kind) => {
-                let is_open = is_unfinished(model, pod, kind, attempts);
+                let is_pending = is_unfinished(model, pod, kind, attempts);
                 // The resources have grown and the member restarts next. Earlier failures must not
                 // delay that launch.
-                if !is_open && kind == OperationKind::Grow && has_grown(model, pod) {
+                if !is_pending && kind == OperationKind::Grow && has_grown(model, pod) {
                     retries.streaks.remove(&pod);
                 }
                 // The reservation failed, but is not repeated because the pod moves on to another
                 // agent. It still counts toward the pod's streak of failed operations.
-                if !is_open
+                if !is_pending
                     && kind == OperationKind::Reserve
                     && !is_reserved(model, attempts)
                 {
@@ -258,7 +260,7 @@ pub(super) fn forget_finished(model: &mut Model) {
                         .entry(pod)
                         .or_insert(FailureStreak { since, last_at });
                 }
-                unused_for < OPERATION_EXPIRES_AFTER && is_open
+                unused_for < OPERATION_EXPIRES_AFTER && is_pending
             }
             _ => {
                 unused_for < EXPIRES_AFTER
@@ -275,6 +277,7 @@ pub(super) fn forget_finished(model: &mut Model) {
     model.retries = retries;
 }
 
+/// Whether a slot holds one of the reservations that these attempts have tried to make.
 fn is_reserved(model: &Model, attempts: &Attempts) -> bool {
     let mut held = model
         .state
@@ -307,8 +310,8 @@ fn is_unfinished(
     let is_attempted = |placement: &&Placement| {
         attempts.reservations.contains(&placement.reservation_id)
     };
-    let own = placement.filter(is_attempted);
-    let resize = own.and_then(|placement| placement.resize.as_ref());
+    let attempted_placement = placement.filter(is_attempted);
+    let resize = attempted_placement.and_then(|placement| placement.resize.as_ref());
     match kind {
         OperationKind::Reserve => {
             let is_retried_for_replacement =
@@ -318,19 +321,20 @@ fn is_unfinished(
             is_retried_for_replacement || slot.is_some() && is_unconfirmed
         }
         OperationKind::Launch => {
-            own.is_some() && !(model.runs(pod) && model.task(pod).is_some())
+            attempted_placement.is_some()
+                && !(model.runs(pod) && model.task(pod).is_some())
         }
         OperationKind::Grow => {
-            let is_asked = resize.is_some_and(|resize| {
+            let is_resize_requested = resize.is_some_and(|resize| {
                 matches!(
                     resize.stage,
                     ResizeStage::Asked(_) | ResizeStage::Refused { .. }
                 )
             });
-            is_asked || own.is_some() && !model.runs(pod)
+            is_resize_requested || attempted_placement.is_some() && !model.runs(pod)
         }
         OperationKind::Shrink => {
-            own.is_some_and(|placement| placement.over_since.is_some())
+            attempted_placement.is_some_and(|placement| placement.over_since.is_some())
         }
         OperationKind::ResizeVolume => resize.is_some() && !model.runs(pod),
         OperationKind::Release => model.state.left_volumes().iter().any(|former| {

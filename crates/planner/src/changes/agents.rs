@@ -60,11 +60,11 @@ fn is_on(placement: &Placement, host: &Hostname) -> bool {
 
 /// Returns the pods that have a reservation on this agent.
 pub(crate) fn pods_on(state: &PersistedState, host: &Hostname) -> Vec<SlotName> {
-    let is_there = |slot: &Slot| {
+    let is_on_agent = |slot: &Slot| {
         let placement = slot.placement();
         placement.is_some_and(|placement| is_on(placement, host))
     };
-    let slots = state.slots().iter().filter(|(_, slot)| is_there(slot));
+    let slots = state.slots().iter().filter(|(_, slot)| is_on_agent(slot));
     slots.map(|(index, _)| index).collect()
 }
 
@@ -106,12 +106,12 @@ pub fn validate_agent_gone(
         return Ok(retained);
     }
     let pods = require_pods_on(model, host)?;
-    let mut answering = pods.iter();
-    let is_there = |pod: &&SlotName| {
+    let mut candidates = pods.iter();
+    let is_alive = |pod: &&SlotName| {
         let serves = model.is_seen_serving(**pod);
         serves || model.responds(**pod)
     };
-    match answering.find(is_there) {
+    match candidates.find(is_alive) {
         Some(pod) => Err(AgentRefusal::Answers(*pod)),
         None => Ok(pods),
     }
@@ -141,9 +141,9 @@ pub(crate) fn note_gone(state: &mut PersistedState, host: &Hostname) {
 pub(crate) fn note_returned(model: &mut Model, pod: SlotName) {
     let is_switching =
         model.state.is_restoring() && model.state.lifecycle() != Lifecycle::Joining;
-    let is_needed = model.observed.without_quorum_since.is_some() && !is_switching;
+    let is_data_needed = model.observed.without_quorum_since.is_some() && !is_switching;
     if let Some(slot) = model.state.slots_mut().get_mut(pod)
-        && is_needed
+        && is_data_needed
     {
         slot.note(|notes| notes.host_gone = false);
     }
@@ -211,16 +211,17 @@ fn validate_move(model: &Model, pod: SlotName) -> Result<NewPlace, ReplaceRefusa
 /// that is already leaving `host` does not count.
 fn blocking_change(state: &PersistedState, host: &Hostname) -> Option<Cause> {
     let is_blocking = |(index, slot): &(SlotName, &Slot)| {
-        let is_there = slot.placement().is_some_and(|it| is_on(it, host));
-        is_changing_membership(*index, slot) && !(is_there && leaves_agent(*index, slot))
+        let is_on_agent = slot.placement().is_some_and(|it| is_on(it, host));
+        is_changing_membership(*index, slot)
+            && !(is_on_agent && leaves_agent(*index, slot))
     };
     if let Some((busy, _)) = state.slots().iter().find(is_blocking) {
         return Some(Cause::JoiningOrLeaving(busy.current()));
     }
-    let mut others = state.left_volumes().iter();
-    let is_needed =
-        others.any(|old| old.awaits_replacement() && !is_on(old.placement(), host));
-    is_needed.then_some(Cause::LastReplacement)
+    let mut former_volumes = state.left_volumes().iter();
+    let is_replacement_unfinished = former_volumes
+        .any(|old| old.awaits_replacement() && !is_on(old.placement(), host));
+    is_replacement_unfinished.then_some(Cause::LastReplacement)
 }
 
 /// Whether a pod's member is joining, leaving, lost, or about to be replaced.
@@ -241,22 +242,24 @@ pub(super) const DRAIN_REPLACE_OPTIONS: ReplaceOptions = ReplaceOptions {
 };
 
 /// Requests that each pod on an agent moves or stops. The quorum guard decides when that happens.
-pub(crate) fn drain(model: &mut Model, host: &Hostname, by: &str, now: Timestamp) {
-    let drained = validate_drain(model, host).unwrap_or_default();
-    for (index, drained) in drained {
-        let is_new = validate_move(model, index).is_ok();
+pub(crate) fn drain(model: &mut Model, host: &Hostname, requester: &str, now: Timestamp) {
+    let outcomes = validate_drain(model, host).unwrap_or_default();
+    for (index, outcome) in outcomes {
+        let needs_request = validate_move(model, index).is_ok();
         let Some(slot) = model.state.slots_mut().get_mut(index) else {
             continue;
         };
-        match drained {
-            DrainOutcome::Moves if !is_new => {}
+        match outcome {
+            DrainOutcome::Moves if !needs_request => {}
             DrainOutcome::Moves => replacement::request(
                 slot,
                 DRAIN_REPLACE_OPTIONS,
                 ReplaceCause::Drain,
                 now,
             ),
-            DrainOutcome::Stops => slot.pause(Initiator::Operator(by.to_owned()), now),
+            DrainOutcome::Stops => {
+                slot.pause(Initiator::Operator(requester.to_owned()), now)
+            }
         }
     }
 }

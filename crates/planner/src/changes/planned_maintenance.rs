@@ -77,9 +77,9 @@ pub fn leaves_in_time(model: &Model, agent: &AgentId) -> bool {
             let was_resumed = slot.notes().left_for == agent.unavailable_from
                 && slot.replacement().given_up().is_none();
             let calendar = model.to_calendar(model.clock);
-            let is_ahead =
+            let is_maintenance_pending =
                 agent.is_to_be_empty(calendar) || agent.unavailable_from > Some(calendar);
-            let will_leave = is_ahead
+            let will_leave = is_maintenance_pending
                 && !was_resumed
                 && agents::validate_drain(model, &agent.hostname).is_ok();
             slot.paused().is_some() || !is_held && (is_moving || will_leave)
@@ -135,11 +135,11 @@ fn move_or_pause(draft: &mut Draft<'_>, index: SlotName, agent: &AgentFacts) -> 
     }
     // If the member has already left for this window and its move was not given up, an operator has
     // brought it back, so it is not paused again.
-    let is_wanted_back =
+    let was_resumed_by_operator =
         has_tried && draft.slot(index).replacement().given_up().is_none();
     let is_due =
         !agent.is_drained && draft.calendar().plus(STOP_LEAD_TIME) >= window_start;
-    if is_wanted_back || !is_due || pause::judge(draft.model, index).is_err() {
+    if was_resumed_by_operator || !is_due || pause::judge(draft.model, index).is_err() {
         return false;
     }
     let slot = draft.slot_mut(index);

@@ -25,11 +25,10 @@ pub(crate) enum Work {
 
 pub(crate) fn work(model: &Assessment<'_>, plan: PlanName) -> Work {
     let (state, procedure) = (&model.state, super::of(plan));
-    let mut wanted = (0..model.target.members).map(SlotName::of);
-    let is_over = match plan {
-        PlanName::Deploy => {
-            wanted.all(|pod| has_been_deployed(model, pod) || is_pod_steady(model, pod))
-        }
+    let mut target_pods = (0..model.target.members).map(SlotName::of);
+    let is_finished = match plan {
+        PlanName::Deploy => target_pods
+            .all(|pod| has_been_deployed(model, pod) || is_pod_steady(model, pod)),
         PlanName::Recovery => model.pods().all(|pod| !awaits_recovery(model, pod)),
         PlanName::Decommission => {
             decommission::surplus(state, &model.target).is_empty()
@@ -42,7 +41,7 @@ pub(crate) fn work(model: &Assessment<'_>, plan: PlanName) -> Work {
             true
         }
         PlanName::Update
-            if wanted
+            if target_pods
                 .clone()
                 .any(|pod| update_failure(model, pod).is_some()) =>
         {
@@ -54,10 +53,11 @@ pub(crate) fn work(model: &Assessment<'_>, plan: PlanName) -> Work {
         | PlanName::SwitchTls
         | PlanName::RotateCa
         | PlanName::Restore => {
-            procedure.is_idle(state) || wanted.all(|pod| has_finished(model, plan, pod))
+            procedure.is_idle(state)
+                || target_pods.all(|pod| has_finished(model, plan, pod))
         }
     };
-    if !is_over {
+    if !is_finished {
         return Work::Remains;
     }
     match procedure.errors(model) {

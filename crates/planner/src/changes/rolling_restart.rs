@@ -23,9 +23,9 @@ impl Procedure for RollingRestartPlan {
 
     fn execute_plan_command(&self, model: &mut Model, command: &PlanCommand) -> bool {
         let state = &mut model.state;
-        let is_whole = command.part.phase.is_none();
+        let is_for_whole_plan = command.part.phase.is_none();
         match command.verb {
-            PlanVerb::Start | PlanVerb::Restart if is_whole => {
+            PlanVerb::Start | PlanVerb::Restart if is_for_whole_plan => {
                 *state.rolling_restart_mut() = Some(RollingRestart {
                     since: model.clock,
                     by: command.by.clone(),
@@ -39,7 +39,7 @@ impl Procedure for RollingRestartPlan {
                     .forget_forced(PlanName::RollingRestart);
                 true
             }
-            PlanVerb::Stop if is_whole => {
+            PlanVerb::Stop if is_for_whole_plan => {
                 *state.rolling_restart_mut() = None;
                 true
             }

@@ -124,21 +124,21 @@ pub struct PreviewContext {
 
 /// What the rollout of the model's target will do if nothing fails.
 #[must_use]
-pub fn preview(model: &Model, circumstances: &PreviewContext) -> Rollout {
-    update::preview::dry_run(model, circumstances)
+pub fn preview(model: &Model, context: &PreviewContext) -> Rollout {
+    update::preview::dry_run(model, context)
 }
 
 /// Like [`preview`], but works without a running scheduler, from only the target and the persisted
 /// state. The members are sorted by pod, since the restart order is unknown.
 #[must_use]
 pub fn predict(model: &Model) -> Rollout {
-    let unknown = PreviewContext {
+    let offline_context = PreviewContext {
         previous_members: u16::MAX,
         restart_order: Vec::new(),
         totals: AgentTotals::new(),
     };
     Rollout {
         is_order_known: false,
-        ..preview(model, &unknown)
+        ..preview(model, &offline_context)
     }
 }

@@ -176,7 +176,7 @@ pub(crate) fn record_backup(
     model: &mut Model,
     since: Timestamp,
     outcome: &Outcome,
-    is_other_running: bool,
+    is_other_operation_running: bool,
 ) {
     let shutdown = model.state.cluster().shutdown_at(ShutdownStage::BackingUp);
     let Some(is_forced) = shutdown
@@ -189,7 +189,7 @@ pub(crate) fn record_backup(
         Outcome::Failed { why } if !is_forced => {
             Err(StopError::BackupFailed(why.clone()))
         }
-        _ if is_other_running => Err(StopError::OtherOperation),
+        _ if is_other_operation_running => Err(StopError::OtherOperation),
         _ => validate_members(&assess(model), is_forced),
     };
     let now = model.clock;
@@ -306,13 +306,13 @@ pub(crate) fn starts_unchanged(draft: &Draft<'_>, pod: SlotName) -> bool {
         return false;
     }
     let model = draft.model;
-    let programs = draft
+    let binaries = draft
         .slot(pod)
         .launch_config()
         .map(|config| &config.program);
     let cannot_start = launch_config::repeated_start_failure(draft, pod).is_some()
-        || programs
-            .is_some_and(|programs| model.observed.why_not_at_hand(programs).is_some())
+        || binaries
+            .is_some_and(|binaries| model.observed.why_not_at_hand(binaries).is_some())
         || certificates::unusable_files(model, pod).is_some()
         || model.runs(pod) && certificates::has_expired(model, pod);
     !cannot_start

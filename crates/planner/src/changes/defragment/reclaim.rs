@@ -1,4 +1,4 @@
-//! Implements `etcd.reclaim_history`: gathers the facts for [`policy::decide`], carries out its
+//! Implements `etcd.reclaim_history`: gathers the inputs for [`policy::decide`], carries out its
 //! action, and records the results.
 //!
 //! A *round* is one run of `defragment --free-space`, which compacts all history and then
@@ -98,18 +98,20 @@ fn facts(draft: &Draft<'_>) -> Facts {
     let (model, now) = (draft.model, draft.now());
     let reclaim = &draft.state.maintenance().reclaim;
     let restore = draft.state.restore();
-    let raised = alarms::raised(model);
+    let raised_alarms = alarms::raised(model);
     let alarm = alarm(draft);
     // A round blocks the policy only until it has compacted, unless NOSPACE is raised. It can then
     // wait for a member for days, while the history grows again.
-    let space = draft.state.maintenance().free_space();
+    let free_space_request = draft.state.maintenance().free_space();
     let is_left_to_round =
-        space.is_some_and(|it| it.compacted.is_none() || alarm.is_some());
+        free_space_request.is_some_and(|it| it.compacted.is_none() || alarm.is_some());
     let is_busy = is_compacting(model)
         || is_left_to_round
         || defragmenting::busy(model, &draft.state, now).is_some()
         || restore.is_some_and(Restore::is_under_way)
-        || raised.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt);
+        || raised_alarms
+            .iter()
+            .any(|alarm| alarm.kind == AlarmKind::Corrupt);
     Facts {
         is_enabled: !model.target.keeps_history,
         is_busy,
@@ -210,7 +212,7 @@ fn track_compaction(draft: &mut Draft<'_>) {
 fn track_round(draft: &mut Draft<'_>) {
     let model = draft.model;
     let maintenance = draft.state.maintenance_mut();
-    let Some(mut automatic) = maintenance.reclaim.round else {
+    let Some(mut automatic_round) = maintenance.reclaim.round else {
         return;
     };
     let raised = alarms::raised(model);
@@ -225,7 +227,7 @@ fn track_round(draft: &mut Draft<'_>) {
         let has_begun =
             !is_uncompacted || is_compacting(model) || round.steps.values().any(is_begun);
         if round.end.is_some() {
-            automatic.has_failed_to_compact = is_uncompacted;
+            automatic_round.has_failed_to_compact = is_uncompacted;
             // A fast writer can raise the next alarm before the scheduler sees this one clear, so a
             // round that freed enough space counts as a success too.
             is_settled |= has_made_space(round, max_size_with_headroom(model));
@@ -240,8 +242,11 @@ fn track_round(draft: &mut Draft<'_>) {
             is_settled &= !is_uncompacted;
         }
     }
-    draft.state.maintenance_mut().reclaim.round =
-        if is_settled { None } else { Some(automatic) };
+    draft.state.maintenance_mut().reclaim.round = if is_settled {
+        None
+    } else {
+        Some(automatic_round)
+    };
 }
 
 /// Whether the rest of the automatic round would pause members for no benefit, for example after
@@ -276,15 +281,15 @@ fn has_made_space(round: &Round, limit: u64) -> bool {
     round.space.is_some() && round.steps.values().all(|step| is_small(&step.stage))
 }
 
-/// Records a reading of etcd's revision range that started at `began`. If the history was compacted
+/// Records a reading of etcd's revision range that started at `started_at`. If the history was compacted
 /// since the previous reading, determines whether the scheduler or a client did it.
 pub(crate) fn record_reading(
     model: &mut Model,
     reading: HistoryReading,
-    began: Timestamp,
+    started_at: Timestamp,
 ) {
     let now = model.clock;
-    let is_current = now.since(began) <= MAX_READING_AGE;
+    let is_current = now.since(started_at) <= MAX_READING_AGE;
     if !is_current || !is_of_cluster(&model.state, &reading) {
         return;
     }
@@ -305,7 +310,7 @@ pub(crate) fn record_reading(
     }
     reclaim.cluster_id = Some(reading.cluster_id);
     if let Some(round) = &mut reclaim.round
-        && began > round.since
+        && started_at > round.since
     {
         round.revision.get_or_insert(reading.newest);
     }

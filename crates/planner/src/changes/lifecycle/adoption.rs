@@ -68,8 +68,8 @@ fn validate_volumes(found: &FoundService, target: &Target) -> Result<(), NotAdop
     let pods = (0..target.members).map(SlotName::of);
     let missing = pods.filter(|pod| !has_volume(pod));
     let missing: Vec<String> = missing.map(|pod| pod.to_string()).collect();
-    let wanted = usize::from(target.members);
-    if wanted - missing.len() >= quorum::majority(wanted) {
+    let node_count = usize::from(target.members);
+    if node_count - missing.len() >= quorum::majority(node_count) {
         return Ok(());
     }
     let is_running = !found.tasks.is_empty();
@@ -108,8 +108,8 @@ pub fn adopt_remaining(
 
 /// Returns the `node.count` that would keep all adopted members. Returns `None` if the target
 /// already keeps them, or allows a scale-in.
-fn needed_count(named: &PersistedState, target: &Target) -> Option<u16> {
-    let count = named.slots().names().map(|name| name.pod().0 + 1).max()?;
+fn needed_count(state: &PersistedState, target: &Target) -> Option<u16> {
+    let count = state.slots().names().map(|name| name.pod().0 + 1).max()?;
     if count <= target.members || target.allow_scale_in {
         return None;
     }
@@ -170,8 +170,8 @@ fn assign_slots(
     now: Timestamp,
     slot_of: impl Fn(&MemberSeen, Option<Volume>) -> Slot,
 ) {
-    let named = ClusterInput::MembersNamed(answer.cluster_id, now);
-    state.cluster_mut().apply(named);
+    let input = ClusterInput::MembersNamed(answer.cluster_id, now);
+    state.cluster_mut().apply(input);
     // The notes on which cluster each volume holds are obsolete once a quorum has listed the
     // members.
     for volume in &mut volumes {
@@ -179,10 +179,14 @@ fn assign_slots(
     }
     let mut members: BTreeMap<SlotName, Vec<Slot>> = BTreeMap::new();
     for member in &answer.members {
-        let named = SlotName::of_task_name(&member.name);
-        let volume = take_volume_of(&mut volumes, member, named);
+        let named_pod = SlotName::of_task_name(&member.name);
+        let volume = take_volume_of(&mut volumes, member, named_pod);
         // A member with neither a volume nor a pod's name was added by hand, and gets no slot.
-        if let Some(pod) = volume.as_ref().map(|volume| volume.pod().slot()).or(named) {
+        if let Some(pod) = volume
+            .as_ref()
+            .map(|volume| volume.pod().slot())
+            .or(named_pod)
+        {
             members
                 .entry(pod)
                 .or_default()
@@ -207,9 +211,10 @@ fn assign_slots(
 /// Whether a member that responds is in the member list but has no task in the state. The scheduler
 /// would kill its task as a stray.
 fn lacks_task(state: &PersistedState, list: &MemberAnswer, id: MemberId) -> bool {
-    let has_it = |slot: &Slot| slot.membership().member_id() == Some(id) && slot.runs();
+    let runs_member =
+        |slot: &Slot| slot.membership().member_id() == Some(id) && slot.runs();
     list.members.iter().any(|it| it.member_id == id)
-        && !state.slots().values().any(has_it)
+        && !state.slots().values().any(runs_member)
 }
 
 /// The placeholder ID for a member whose real ID is not known yet.
@@ -259,10 +264,10 @@ fn adopt_without_quorum(
             slot.pause(Initiator::VolumeComparison, now);
         }
         // A pod can have two running tasks: a member that was being replaced, and its successor.
-        let runs_too = task.is_some() && is_reachable(volume);
+        let has_running_task = task.is_some() && is_reachable(volume);
         if !state.slots().has(volume.pod().slot()) {
             state.slots_mut().insert(volume.pod(), slot);
-        } else if runs_too && !state.slots().has(volume.pod().slot().leaving()) {
+        } else if has_running_task && !state.slots().has(volume.pod().slot().leaving()) {
             state
                 .slots_mut()
                 .insert(volume.pod(), slot.into_predecessor(now));
@@ -322,12 +327,12 @@ pub(crate) fn retain_unknown_volumes(
     let may_be_in_use = state.known_cluster().is_some()
         && (other_clusters::awaits_task_list(model)
             || newer_members::tasks(model).next().is_some());
-    let are_taken = !may_be_in_use
+    let should_retain = !may_be_in_use
         && (state.adopted().is_some()
             || idle::is_outage_lasting(model)
                 && other_clusters::launch_hold(&assess(model)).is_none());
-    model.inventory.has_unknown_volumes = !volumes.is_empty() && !are_taken;
-    if !are_taken {
+    model.inventory.has_unknown_volumes = !volumes.is_empty() && !should_retain;
+    if !should_retain {
         return;
     }
     for volume in volumes {
@@ -421,9 +426,9 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
         return;
     }
     let volumes = old.volumes().cloned().collect();
-    let mut learned = old.clone();
+    let mut new_state = old.clone();
     assign_slots(
-        &mut learned,
+        &mut new_state,
         answer,
         volumes,
         &model.target,
@@ -433,29 +438,29 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
             with_launch_of(old, slot(member, volume, None, target, now))
         },
     );
-    if lacks_task(&learned, answer, answer.member_id) {
+    if lacks_task(&new_state, answer, answer.member_id) {
         return;
     }
-    model.inventory.needed_count = needed_count(&learned, &model.target);
+    model.inventory.needed_count = needed_count(&new_state, &model.target);
     if model.inventory.needed_count.is_some() {
         return;
     }
     // Mark the volumes of other clusters as unread. A running member's report lists only the data
     // that it has set aside, and not its own data.
     for slot in old.slots().values() {
-        let noted = slot.found_cluster_id();
-        let is_of_other_cluster = noted.is_some_and(|it| it != answer.cluster_id);
+        let found_cluster = slot.found_cluster_id();
+        let is_of_other_cluster = found_cluster.is_some_and(|it| it != answer.cluster_id);
         if let Some(volume) = slot.volume()
             && is_of_other_cluster
         {
-            learned.change_volume(volume.id(), Volume::mark_unread);
+            new_state.change_volume(volume.id(), Volume::mark_unread);
         }
     }
     // Former members may have been started too. Mark their tasks as strays here, because Mesos has
     // already reported them.
     let strays = &mut model.observed.stray_tasks;
     for launch in old.slots().values().filter_map(Slot::running) {
-        let mut kept = learned.slots().values().filter_map(Slot::running);
+        let mut kept = new_state.slots().values().filter_map(Slot::running);
         if kept.all(|kept| kept.task_id != launch.task_id) {
             strays.insert(launch.task_id.clone(), launch.agent_id.clone());
         }
@@ -463,14 +468,14 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
     // Keep the generation of each pod that lost its slot, so that late reports from its old task do
     // not count for its next launch.
     for (pod, slot) in old.slots().iter() {
-        if model.target.wants(pod) && !pod.is_leaving() && !learned.slots().has(pod) {
-            learned.slots_mut().insert(
+        if model.target.wants(pod) && !pod.is_leaving() && !new_state.slots().has(pod) {
+            new_state.slots_mut().insert(
                 pod.pod(),
                 Slot::default().with_generation(slot.generation()),
             );
         }
     }
-    model.state = learned;
+    model.state = new_state;
 }
 
 /// Completes the slot of a newly identified member with the launch and launch configuration from
@@ -518,20 +523,21 @@ fn validate_version(answers: &[MemberAnswer], target: &Target) -> Result<(), Not
 fn take_volume_of(
     volumes: &mut Vec<Volume>,
     member: &MemberSeen,
-    named: Option<SlotName>,
+    named_pod: Option<SlotName>,
 ) -> Option<Volume> {
     let is_at_url = |volume: &Volume| {
-        let own = peer_url("http", volume.placement());
+        let volume_url = peer_url("http", volume.placement());
         member
             .peer_urls
             .iter()
-            .any(|url| is_same_address(url, &own))
+            .any(|url| is_same_address(url, &volume_url))
     };
-    let is_lost = |volume: &Volume| {
-        volume.placement().address.is_empty() && Some(volume.pod().slot()) == named
+    let is_on_unreachable_agent = |volume: &Volume| {
+        volume.placement().address.is_empty() && Some(volume.pod().slot()) == named_pod
     };
-    let at = volumes.iter().position(is_at_url);
-    let mut volume = volumes.remove(at.or_else(|| volumes.iter().position(is_lost))?);
+    let position = volumes.iter().position(is_at_url);
+    let mut volume = volumes
+        .remove(position.or_else(|| volumes.iter().position(is_on_unreachable_agent))?);
     if volume.placement().address.is_empty()
         && let Some(url) = member.peer_urls.first()
     {
@@ -548,6 +554,7 @@ fn task_on<'f>(found: &'f FoundService, volume: &Volume) -> Option<&'f FoundTask
     found.tasks.iter().find(|task| task.reservation_id == *id)
 }
 
+/// Builds the slot of a listed member from the volume and the task that were found for it.
 fn slot(
     member: &MemberSeen,
     volume: Option<Volume>,
@@ -635,11 +642,11 @@ pub(crate) fn complete_placements_from_offers(
     }
     let complete = |placement: &mut Placement| {
         let id = &placement.reservation_id;
-        let mut shown = offers.iter().filter_map(|offer| {
+        let mut offered_volumes = offers.iter().filter_map(|offer| {
             let volumes = &offer.reserved.get(id)?.volumes;
             Some((offer, volumes.iter().next()?))
         });
-        if let Some((offer, (volume_id, size))) = shown.next() {
+        if let Some((offer, (volume_id, size))) = offered_volumes.next() {
             placement.volume_id.clone_from(volume_id);
             placement.needs.volume = *size;
             placement.hostname.clone_from(&offer.hostname);

@@ -43,9 +43,9 @@ pub(crate) fn validate<'m>(
     };
     let current = model.state.known_cluster();
     let volume = best.filter(|copy| copy.volume().is_some());
-    let compared = [current, volume.and_then(|copy| copy.cluster)];
+    let compared_clusters = [current, volume.and_then(|copy| copy.cluster)];
     for backup in backups {
-        if !compared.contains(&Some(backup.cluster_id)) {
+        if !compared_clusters.contains(&Some(backup.cluster_id)) {
             continue;
         }
         if let Some(why) = &backup.read_error {

@@ -156,9 +156,9 @@ fn source(
         .find(|slot| slot.id() == current.slot);
     let may_have_served = state.lifecycle().step() == Some(SwitchStep::Starting)
         && slot.and_then(Slot::launch).is_some();
-    let is_passed_over =
+    let should_skip_current =
         restore.is_rollback() && !is_up(&&current) && has_all_writes && !may_have_served;
-    if slot.and_then(Slot::volume).is_some() && !is_passed_over {
+    if slot.and_then(Slot::volume).is_some() && !should_skip_current {
         return Some(current);
     }
     match reachable.first() {
@@ -167,6 +167,8 @@ fn source(
     }
 }
 
+/// Chooses the newest readable copy for a cluster without a quorum, or waits while a copy that may
+/// be newer is being read.
 fn recovery<'r>(model: &'r Model, ranking: &'r Ranking) -> Choice<'r> {
     if idle::has_untracked_volumes(model) {
         return Choice {
@@ -182,12 +184,12 @@ fn recovery<'r>(model: &'r Model, ranking: &'r Ranking) -> Choice<'r> {
         Some(*copy) != newest
             && newest.is_none_or(|newest| ranking.may_be_newer(copy, newest))
     };
-    let rivals = || ranking.iter().filter(may_be_newer);
+    let possibly_newer = || ranking.iter().filter(may_be_newer);
 
     // Retained volumes matter only if the cluster is unknown. With its state intact, the scheduler
     // knows that a pod's former volumes have no write that its member lacks.
     let counts_retained = model.state.known_cluster().is_none();
-    let unreachable = rivals().filter(|copy| copy.access == Access::Unreachable);
+    let unreachable = possibly_newer().filter(|copy| copy.access == Access::Unreachable);
     let absent = unreachable
         .filter_map(KnownCopy::volume)
         .find(|volume| counts_retained || !volume.is_retained);
@@ -197,11 +199,12 @@ fn recovery<'r>(model: &'r Model, ranking: &'r Ranking) -> Choice<'r> {
         Access::Readable => copy.volume().is_some() && copy.position.is_none(),
         _ => false,
     };
-    let has_rival =
-        rivals().any(|copy| copy.access == Access::Readable && copy.volume().is_some());
-    let is_undecided = rivals().any(is_unranked)
+    let has_possibly_newer_volume = possibly_newer()
+        .any(|copy| copy.access == Access::Readable && copy.volume().is_some());
+    let is_undecided = possibly_newer().any(is_unranked)
         || newest.is_some_and(|newest| {
-            has_rival && is_unranked(newest) || awaits_end_of_wal(model, ranking, newest)
+            has_possibly_newer_volume && is_unranked(newest)
+                || awaits_end_of_wal(model, ranking, newest)
         });
     let step = if is_undecided {
         ChoiceStep::Wait
@@ -222,9 +225,10 @@ fn recovery<'r>(model: &'r Model, ranking: &'r Ranking) -> Choice<'r> {
 /// has data, such a copy can only be saved as a backup, and that has already succeeded or failed.
 fn is_exhausted(model: &Model, copy: &KnownCopy) -> bool {
     let volume = copy.volume().filter(|volume| volume.is_retained);
-    let row = volume.and_then(|volume| model.state.volume(&volume.reservation));
-    let has_result = row.is_some_and(|row| {
-        let state = save::state(model, row);
+    let persisted_volume =
+        volume.and_then(|volume| model.state.volume(&volume.reservation));
+    let has_result = persisted_volume.is_some_and(|volume| {
+        let state = save::state(model, volume);
         state.has_succeeded() || state.failure().is_some()
     });
     has_result && !idle::may_be_recovery_source(model)

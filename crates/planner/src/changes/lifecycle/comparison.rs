@@ -38,9 +38,11 @@ pub(crate) fn record_clusters(model: &mut Model) {
             slots::empty_slot(&mut model.state, pod, model.clock);
             continue;
         }
-        let noted = model.state.slots()[pod].found_cluster_id();
-        let answered = match (model.readings(pod), model.running(pod)) {
-            (Some(answer), Some(launch)) if noted != Some(answer.cluster_id()) => {
+        let recorded_cluster = model.state.slots()[pod].found_cluster_id();
+        let from_probe = match (model.readings(pod), model.running(pod)) {
+            (Some(answer), Some(launch))
+                if recorded_cluster != Some(answer.cluster_id()) =>
+            {
                 Some(Holds {
                     cluster_id: answer.cluster_id(),
                     started_ms: model.to_calendar(launch.issued).0,
@@ -51,7 +53,7 @@ pub(crate) fn record_clusters(model: &mut Model) {
         };
         let holds = match reported {
             Some((_, holds)) => Some(holds),
-            None => answered,
+            None => from_probe,
         };
         if let Some(slot) = model.state.slots_mut().get_mut(pod)
             && holds.is_some()
@@ -115,10 +117,10 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
 /// its volume can be read.
 fn needs_reading(draft: &Draft<'_>, ranking: &Ranking, pod: SlotName) -> bool {
     let slot = draft.slot(pod);
-    let is_as_found = slot.launch().is_some_and(|launch| {
+    let is_adopted_launch = slot.launch().is_some_and(|launch| {
         !launch.paused && Some(launch.issued) <= draft.state.adopted()
     });
-    if !is_as_found || slot.paused().is_some() {
+    if !is_adopted_launch || slot.paused().is_some() {
         return false;
     }
     // The task has ended. Its host may have been off since before a restore, so its data may be of
@@ -129,15 +131,15 @@ fn needs_reading(draft: &Draft<'_>, ranking: &Ranking, pod: SlotName) -> bool {
     // An etcd that was started without a quorum never reports its cluster ID. It serves no clients
     // either, so stopping it costs nothing.
     let mut readable = ranking.readable();
-    let has_rival =
+    let has_identified_volume =
         readable.any(|copy| copy.cluster.is_some() && copy.volume().is_some());
     // Only this member's data can show whether a pod beyond `node.count` still has a member.
-    let has_surplus = ranking
+    let has_surplus_volume = ranking
         .readable()
         .filter_map(KnownCopy::in_place)
         .any(|volume| !draft.state.slots().has(volume.pod));
-    has_rival
-        && (slot.notes().holds.is_none() || has_surplus)
+    has_identified_volume
+        && (slot.notes().holds.is_none() || has_surplus_volume)
         && draft.model.finding(pod).reason == Reason::Unresponsive
 }
 
@@ -155,7 +157,7 @@ fn start_pod(
             .iter()
             .any(|volume| !volume.is_retained && volume.pod == name)
     };
-    let waiting: Vec<&CopyVolume> = selected
+    let retained_volumes: Vec<&CopyVolume> = selected
         .iter()
         .copied()
         .filter(|volume| volume.is_retained)
@@ -186,7 +188,7 @@ fn start_pod(
             }
             slot.note(|notes| notes.host_gone = false);
         } else if is_of_other_cluster
-            || !waiting.is_empty() && !is_being_read(draft, slot)
+            || !retained_volumes.is_empty() && !is_being_read(draft, slot)
         {
             vacate(draft, name);
         }
@@ -195,7 +197,7 @@ fn start_pod(
     if draft.slot(pod).is_being_compared() {
         return;
     }
-    for volume in waiting {
+    for volume in retained_volumes {
         slots::assign_adopted(draft, pod, &volume.reservation);
     }
 }

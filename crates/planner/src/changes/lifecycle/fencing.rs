@@ -38,10 +38,10 @@ pub(super) fn abandon_absent_hosts(draft: &mut Draft<'_>) {
     // Unreachable members that are not fenced can be left behind if they are a minority, which
     // commits nothing. That is unsafe if their cluster has served, because they could still answer
     // reads with the replaced data.
-    let are_harmless = !rollback::can_resume(&draft.state)
+    let can_leave_behind = !rollback::can_resume(&draft.state)
         && running.len() < quorum::majority(quorum::voter_count(&draft.state))
         && running.iter().all(|pod| !draft.is_reachable(*pod));
-    if !running.is_empty() && !are_harmless {
+    if !running.is_empty() && !can_leave_behind {
         return;
     }
     for pod in running.iter().chain(&fenced) {
@@ -60,9 +60,9 @@ pub(super) fn abandon_absent_hosts(draft: &mut Draft<'_>) {
 /// that still responds is stopped like any other.
 fn is_silent(draft: &Draft<'_>, pod: SlotName) -> bool {
     let (model, slot) = (draft.model, draft.slot(pod));
-    let is_unheard = slot.runs()
+    let is_unresponsive = slot.runs()
         && slot.is_stop_requested()
         && !links::is_reporting(model, pod)
         && !model.responds(pod);
-    is_unheard || quorum_loss::is_host_away(model, pod)
+    is_unresponsive || quorum_loss::is_host_away(model, pod)
 }

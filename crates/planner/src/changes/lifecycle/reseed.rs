@@ -127,9 +127,9 @@ pub(super) fn validate_source(draft: &Draft<'_>, restore: &Restore) -> Verdict {
     let is_loaded = report.is_some_and(|(_, report)| !report.links.outgoing.is_empty());
     let launched = state.slots()[pod].running().map(|launch| launch.issued);
     let since = launched.max(model.session().map(|session| session.since));
-    let is_early =
+    let is_within_timeout =
         since.is_some_and(|since| draft.now().since(since) < LOAD_REPORT_TIMEOUT);
-    if is_early && !is_loaded {
+    if is_within_timeout && !is_loaded {
         Verdict::Wait
     } else {
         Verdict::Stop

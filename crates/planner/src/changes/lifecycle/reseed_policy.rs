@@ -53,7 +53,7 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
     else {
         return;
     };
-    let survivor = |copy: &KnownCopy| {
+    let surviving_pod = |copy: &KnownCopy| {
         let pod = copy.in_place().filter(|volume| !volume.is_retained)?.pod;
         let qualifies = copy.access == Access::Readable
             && copy.cluster == newest.cluster
@@ -63,14 +63,16 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
     };
 
     let request = RestoreRequest::new(Initiator::ReseedPolicy, now);
-    let mut equals = ranking.iter().filter(|copy| {
+    let mut equally_new_copies = ranking.iter().filter(|copy| {
         *copy == newest
             || newest.volume().is_some() && !ranking.may_be_newer(newest, copy)
     });
-    if let Some((pod, copy)) = equals.find_map(|copy| Some((survivor(copy)?, copy))) {
+    if let Some((pod, copy)) =
+        equally_new_copies.find_map(|copy| Some((surviving_pod(copy)?, copy)))
+    {
         reseed::record_request(&mut draft.state, pod, Some(copy), request);
     } else if let Location::Backup(id) = &newest.location
-        && ranking.iter().any(|copy| survivor(copy).is_some())
+        && ranking.iter().any(|copy| surviving_pod(copy).is_some())
         && !has_failed(&draft.state)
         && validate_restore_without_saving(model, &[]).is_ok()
     {

@@ -105,7 +105,7 @@ pub(crate) fn rank_sources(model: &mut Model) {
         return;
     };
     let ranking = copies::rank(model);
-    let end_of = |source: &MemberData| {
+    let last_entry_of = |source: &MemberData| {
         let mut copies = ranking.iter().filter(|copy| copy.in_place().is_none());
         let copy = copies.find(|copy| copy.owner() == Some(source.identity))?;
         copy.entry()
@@ -118,8 +118,8 @@ pub(crate) fn rank_sources(model: &mut Model) {
     let (mut reported, unreported): (Vec<_>, Vec<_>) = sources
         .iter()
         .copied()
-        .partition(|source| end_of(source).is_some());
-    reported.sort_by_key(|source| Reverse(end_of(source)));
+        .partition(|source| last_entry_of(source).is_some());
+    reported.sort_by_key(|source| Reverse(last_entry_of(source)));
 
     let has_all_writes = model.state.replaced().iter().any(|entry| {
         let is_of_entry =
@@ -131,7 +131,7 @@ pub(crate) fn rank_sources(model: &mut Model) {
         [reported, unreported].concat()
     } else {
         let mut newest = reported.into_iter();
-        let source_for_rank = |source: &MemberData| match end_of(source) {
+        let source_for_rank = |source: &MemberData| match last_entry_of(source) {
             Some(_) => newest.next(),
             None => Some(*source),
         };

@@ -21,6 +21,7 @@ use crate::model::state::VolumeFault;
 /// How long the selection waits for volumes and backups to be read.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Which volumes an adoption without a quorum starts, or why it starts none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Selection {
     /// Volumes, tasks or backups are still being read.
@@ -39,6 +40,7 @@ pub(super) enum Selection {
     Doubt(SelectionUncertainty),
 }
 
+/// Why an adoption cannot tell that a volume holds the current data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SelectionUncertainty {
     /// The readable volumes belong to the cluster `found`, but a task, volume or backup shows that
@@ -65,10 +67,10 @@ pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
     let selected = model.state.cluster().selected();
     let may_wait = model.clock < deadline(model);
     let is_pending = |copy: &KnownCopy| {
-        let is_of_other = selected
+        let is_of_other_cluster = selected
             .zip(copy.cluster)
-            .is_some_and(|(own, its)| own != its);
-        copy.access == Access::Reading && !is_of_other
+            .is_some_and(|(selected, cluster)| selected != cluster);
+        copy.access == Access::Reading && !is_of_other_cluster
             || copy.access == Access::Readable && copy.cluster.is_none()
     };
     let lacks_backups = model.inventory.backups == StoredBackups::Pending;
@@ -80,8 +82,8 @@ pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
     let startable = || ranking.readable().filter(|copy| copy.in_place().is_some());
     let mut clusters = startable().filter_map(|copy| copy.cluster);
     let newest = clusters.clone().next();
-    let formed = clusters.find(|cluster| !has_never_formed(ranking, *cluster));
-    let Some(found) = selected.or(formed).or(newest) else {
+    let newest_formed = clusters.find(|cluster| !has_never_formed(ranking, *cluster));
+    let Some(found) = selected.or(newest_formed).or(newest) else {
         return Selection::Doubt(SelectionUncertainty::NoReadableVolume);
     };
 
@@ -90,16 +92,16 @@ pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
     }
 
     let pod_count = pod_count(model, ranking, found);
-    let mut own: Vec<&KnownCopy> = startable()
+    let mut cluster_copies: Vec<&KnownCopy> = startable()
         .filter(|copy| copy.cluster == Some(found))
         .filter(|copy| {
             copy.in_place()
                 .is_some_and(|volume| volume.pod.pod().0 < pod_count)
         })
         .collect();
-    own.sort_by_key(|copy| std::cmp::Reverse(copy.used_at_ms));
-    let size = own.first().and_then(|copy| copy.members);
-    let (contested, volumes): (Vec<&CopyVolume>, Vec<&CopyVolume>) = own
+    cluster_copies.sort_by_key(|copy| std::cmp::Reverse(copy.used_at_ms));
+    let cluster_size = cluster_copies.first().and_then(|copy| copy.members);
+    let (contested, volumes): (Vec<&CopyVolume>, Vec<&CopyVolume>) = cluster_copies
         .iter()
         .filter_map(|copy| copy.in_place())
         .partition(|volume| has_task_elsewhere(model, ranking, volume));
@@ -112,7 +114,9 @@ pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
         });
     // The selection is final, so do not select a minority. It could not serve, and it would shut
     // out a majority that returns later.
-    if selected.is_none() && !is_majority(model, ranking, &volumes, size, pod_count) {
+    if selected.is_none()
+        && !is_majority(model, ranking, &volumes, cluster_size, pod_count)
+    {
         return Selection::Doubt(
             held_back.unwrap_or(SelectionUncertainty::Minority { found }),
         );
@@ -132,7 +136,7 @@ pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
 /// members. A removed member may never have learned of its removal, so the data of the higher pods
 /// is used only if there is no other.
 fn pod_count(model: &Model, ranking: &Ranking, cluster: ClusterId) -> u16 {
-    let (mut lists, mut of_higher_pods) = (Vec::new(), Vec::new());
+    let (mut member_lists, mut higher_pod_lists) = (Vec::new(), Vec::new());
     for copy in ranking
         .readable()
         .filter(|copy| copy.cluster == Some(cluster))
@@ -143,18 +147,18 @@ fn pod_count(model: &Model, ranking: &Ranking, cluster: ClusterId) -> u16 {
         let reader = model.inventory.readers.get(&volume.reservation);
         let list = (copy.entry(), reader.and_then(|reader| reader.last_pod));
         if model.target.wants(volume.pod) {
-            lists.push(list);
+            member_lists.push(list);
         } else {
-            of_higher_pods.push(list);
+            higher_pod_lists.push(list);
         }
     }
-    if lists.is_empty() && model.state.cluster().selected().is_none() {
-        lists = of_higher_pods;
+    if member_lists.is_empty() && model.state.cluster().selected().is_none() {
+        member_lists = higher_pod_lists;
     }
     // Of two copies with the same last entry, only one may have applied a member's removal, so use
     // the shorter member list.
-    let newest = lists.iter().map(|(entry, _)| *entry).max();
-    let listed = lists
+    let newest = member_lists.iter().map(|(entry, _)| *entry).max();
+    let last_listed_pod = member_lists
         .iter()
         .filter(|(entry, _)| Some(*entry) == newest)
         .filter_map(|(_, last_pod)| *last_pod)
@@ -163,7 +167,7 @@ fn pod_count(model: &Model, ranking: &Ranking, cluster: ClusterId) -> u16 {
     // volume's reader task ends when its member starts.
     let with_slot = model.state.slots().names().map(SlotName::pod);
     with_slot
-        .chain(listed)
+        .chain(last_listed_pod)
         .map(|pod| pod.0 + 1)
         .fold(model.target.members, u16::max)
 }
@@ -214,11 +218,11 @@ pub(super) fn deadline(model: &Model) -> crate::model::time::Timestamp {
 /// must never have seen a leader.
 fn has_never_formed(ranking: &Ranking, cluster: ClusterId) -> bool {
     let is_unknown = |copy: &KnownCopy| copy.cluster.is_none();
-    let own = || ranking.iter().filter(|copy| copy.cluster == Some(cluster));
-    let size = own().filter_map(|copy| copy.members).max();
+    let cluster_copies = || ranking.iter().filter(|copy| copy.cluster == Some(cluster));
+    let size = cluster_copies().filter_map(|copy| copy.members).max();
     !ranking.iter().any(is_unknown)
-        && own().all(KnownCopy::has_had_no_leader)
-        && size.is_some_and(|size| own().count() < quorum::majority(size))
+        && cluster_copies().all(KnownCopy::has_had_no_leader)
+        && size.is_some_and(|size| cluster_copies().count() < quorum::majority(size))
 }
 
 /// Whether Mesos knows a task of this volume's pod on another volume, whose cluster is unknown and
@@ -259,30 +263,32 @@ fn is_majority(
     model: &Model,
     ranking: &Ranking,
     volumes: &[&CopyVolume],
-    size: Option<usize>,
+    cluster_size: Option<usize>,
     pod_count: u16,
 ) -> bool {
-    let wanted = usize::from(pod_count);
-    let read = ranking
+    let expected_size = usize::from(pod_count);
+    let read_pods = ranking
         .readable()
         .filter_map(|copy| Some(copy.in_place()?.pod));
-    let empty = model
+    let empty_pods = model
         .pods()
         .filter(|pod| model.state.volume_fault(*pod) == Some(VolumeFault::Missing));
-    let accounted: BTreeSet<SlotName> = read
-        .chain(empty)
+    let accounted_pods: BTreeSet<SlotName> = read_pods
+        .chain(empty_pods)
         .filter(|pod| pod.pod().0 < pod_count)
         .map(SlotName::current)
         .collect();
 
-    let size = if pod_count > model.target.members {
-        wanted
+    let cluster_size = if pod_count > model.target.members {
+        expected_size
     } else {
         // The guard file records the cluster size at the last start. An even size means that a
         // member was leaving, so round down to an odd number.
-        size.map_or(wanted, |size| size.min(wanted).saturating_sub(1) | 1)
+        cluster_size.map_or(expected_size, |size| {
+            size.min(expected_size).saturating_sub(1) | 1
+        })
     };
     let unidentified = ranking.readable().filter(|copy| copy.cluster.is_none());
-    accounted.len() >= quorum::majority(wanted)
-        && volumes.len() + unidentified.count() >= quorum::majority(size)
+    accounted_pods.len() >= quorum::majority(expected_size)
+        && volumes.len() + unidentified.count() >= quorum::majority(cluster_size)
 }

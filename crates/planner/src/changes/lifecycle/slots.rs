@@ -38,11 +38,11 @@ pub(super) fn assign_adopted(
     // TLS may have been switched on or off since the adoption. Use the launch configuration that is
     // furthest behind in that switch, so that this member can reach all peers.
     let launch_configs = draft.state.launch_configs_in_use();
-    let behind = match model.target.tls {
+    let lagging_config = match model.target.tls {
         TlsStage::Off => launch_configs.max_by_key(|launch_config| launch_config.tls),
         _ => launch_configs.min_by_key(|launch_config| launch_config.tls),
     };
-    if let Some(launch_config) = behind {
+    if let Some(launch_config) = lagging_config {
         slot.set_launch_config(Some(launch_config.clone()));
     }
     let holds = model.inventory.member_on(volume).map(|(_, holds)| holds);
@@ -67,6 +67,7 @@ pub(super) fn retain_adopted(draft: &mut Draft<'_>, slot: SlotName) {
     draft.wants_declined_offers = true;
 }
 
+/// Like [`retain_adopted`], but changes only the persisted state, and requests no offers.
 pub(super) fn empty_slot(state: &mut PersistedState, name: SlotName, now: Timestamp) {
     let Some(slot) = state.slots_mut().remove(name) else {
         return;
@@ -113,9 +114,9 @@ pub(super) fn assign_source(model: &mut Model, pod: SlotName, volume: &Reservati
     slot.lose_member(Cause::PlaceGone);
     let has_had_member = slot.notes().was_used;
     let superseded = slot.superseded().iter().copied().chain(ids).collect();
-    let left = slot.reassign(source);
+    let previous_volume = slot.reassign(source);
 
-    if let Some(volume) = left {
+    if let Some(volume) = previous_volume {
         let why = Cause::ReseedChoseOtherVolume.to_string();
         let volume = state.leave_volume(
             volume,

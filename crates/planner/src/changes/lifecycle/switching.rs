@@ -93,9 +93,9 @@ pub(super) fn stop_members(draft: &mut Draft<'_>, restore: &Restore) {
         return;
     }
     let is_formed = draft.state.cluster().is_formed();
-    let have_returned =
+    let is_serving_again =
         is_formed && validation::serving_member_names(draft.model).is_some();
-    if restore.unchecked.is_some() && have_returned {
+    if restore.unchecked.is_some() && is_serving_again {
         // The members are serving again, and must not stop for a backup whose check was skipped.
         draft.state.cluster_mut().apply(ClusterInput::CheckAgain);
         return;
@@ -193,12 +193,15 @@ fn stop(
     replaced: saving::CurrentCluster,
     is_saved: bool,
 ) {
-    let before = if draft.state.cluster().is_formed() {
+    let rollback_sources = if draft.state.cluster().is_formed() {
         rollback_candidates(draft)
     } else {
         restore.rollback_sources.clone()
     };
-    draft.state.cluster_mut().set_rollback_sources(before);
+    draft
+        .state
+        .cluster_mut()
+        .set_rollback_sources(rollback_sources);
     draft.state.cluster_mut().note_saved(is_saved);
     saving::record_stop(draft, replaced, restore);
     draft.state.cluster_mut().apply(ClusterInput::StopMembers);
@@ -216,11 +219,11 @@ fn rollback_candidates(draft: &Draft<'_>) -> Vec<MemberData> {
     let (model, state) = (draft.model, &draft.state);
     let ranking = copies::rank(model);
     let source = state.restore().and_then(Restore::member);
-    let reseeded = source.map(|source| source.identity.cluster_id);
-    let newest = ranking
+    let reseed_cluster = source.map(|source| source.identity.cluster_id);
+    let newest_cluster = ranking
         .iter()
         .find_map(|copy| copy.in_place().and(copy.cluster));
-    let cluster = state.known_cluster().or(reseeded).or(newest);
+    let cluster = state.known_cluster().or(reseed_cluster).or(newest_cluster);
 
     let mut members = Vec::new();
     for copy in ranking.iter().filter(|copy| copy.cluster == cluster) {
@@ -237,7 +240,7 @@ fn rollback_candidates(draft: &Draft<'_>) -> Vec<MemberData> {
         {
             continue;
         }
-        let needs_answer = reseeded.is_none() && !state.is_adopting();
+        let needs_answer = reseed_cluster.is_none() && !state.is_adopting();
         let progress = match model.readings(pod) {
             Some(answer) if answer.is_corrupt() => None,
             answer if needs_answer => answer.map(|answer| (0, answer.applied_index())),

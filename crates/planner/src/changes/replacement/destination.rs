@@ -25,17 +25,17 @@ pub(crate) fn validate(
     host: &Hostname,
     force: bool,
 ) -> Result<ReplaceOptions, ReplaceRefusal> {
-    let how = options(force);
+    let replace_options = options(force);
     let unsuitable = |why: String| ReplaceRefusal::UnsuitableHost {
         host: host.clone(),
         why,
     };
-    let result = super::validate(model, pod, how, ReplaceCause::Operator);
-    let is_about_agents = matches!(
+    let result = super::validate(model, pod, replace_options, ReplaceCause::Operator);
+    let is_placement_refusal = matches!(
         result,
         Err(ReplaceRefusal::NowhereElse | ReplaceRefusal::ExcludedHost { .. })
     );
-    if !is_about_agents {
+    if !is_placement_refusal {
         result.clone()?;
     }
     if model.state.slots()[pod].placement().is_none() {
@@ -43,9 +43,10 @@ pub(crate) fn validate(
             "the pod has no member, and takes the first agent that fits".to_owned(),
         ));
     }
-    let leaves_first = facts::of_new_request(model, pod, how, ReplaceCause::Operator)
-        .request
-        .leaves_first();
+    let leaves_first =
+        facts::of_new_request(model, pod, replace_options, ReplaceCause::Operator)
+            .request
+            .leaves_first();
     let Some(agent) = find_agent(model, host) else {
         return Err(unsuitable(
             "the Mesos master lists no agent with this host name or address".to_owned(),
@@ -55,7 +56,7 @@ pub(crate) fn validate(
     {
         return Err(unsuitable(why));
     }
-    result.map(|_| how)
+    result.map(|_| replace_options)
 }
 
 /// Records a request to move the pod's member to `host`. [`validate`] must have accepted it.

@@ -18,7 +18,7 @@ use crate::model::target::Network;
 use crate::placement::{exclusion, fallback, offers_refused, placing};
 use crate::reconcile::draft::Draft;
 
-/// Returns the facts for a replacement request before any offer has been evaluated. The pod must
+/// Returns the inputs for a replacement request before any offer has been evaluated. The pod must
 /// have a slot.
 pub(super) fn of_new_request(
     model: &Assessment<'_>,
@@ -31,14 +31,14 @@ pub(super) fn of_new_request(
     without_offers(model, &model.state, pod, how, cause, volume.copied())
 }
 
-/// Returns the facts for a pending replacement, including the offers of this planner pass, and for
+/// Returns the inputs for a pending replacement, including the offers of this planner pass, and for
 /// each agent the reason why its latest offer was refused.
 pub(super) fn of_search(
     draft: &Draft<'_>,
     pod: SlotName,
     request: ReplaceRequest,
 ) -> (Facts, BTreeMap<AgentId, OfferRefusal>) {
-    let mut facts = without_offers(
+    let mut inputs = without_offers(
         draft.model,
         &draft.state,
         pod,
@@ -46,28 +46,28 @@ pub(super) fn of_search(
         request.cause,
         draft.volume_seen(pod),
     );
-    facts.searched = Some(draft.now().since(request.since));
+    inputs.searched = Some(draft.now().since(request.since));
     let mut refusals = draft.refusals.get(&pod).cloned().unwrap_or_default();
-    if facts.may_move() {
-        match placing::could_move(draft, pod, facts.request.leaves_first()) {
-            Ok(()) => facts.other_agent = OtherAgent::Offered,
+    if inputs.may_move() {
+        match placing::could_move(draft, pod, inputs.request.leaves_first()) {
+            Ok(()) => inputs.other_agent = OtherAgent::Offered,
             Err(refused) => refusals = refused,
         }
     }
-    if facts.request.allows_own_agent() && facts.own_agent == OwnAgent::NoOffer {
+    if inputs.request.allows_own_agent() && inputs.own_agent == OwnAgent::NoOffer {
         match placing::could_stay(draft, pod) {
-            Ok(()) => facts.own_agent = OwnAgent::OtherVolume,
+            Ok(()) => inputs.own_agent = OwnAgent::OtherVolume,
             Err(refused) => {
                 refusals.extend(refused);
                 let placement = draft.slot(pod).placement();
                 if placement.is_some_and(|own| refusals.contains_key(&own.agent_id)) {
-                    facts.own_agent = OwnAgent::Refused;
+                    inputs.own_agent = OwnAgent::Refused;
                 }
             }
         }
     }
-    facts.refusal_may_end = offers_refused::explained(draft, &refusals).may_pass();
-    (facts, refusals)
+    inputs.refusal_may_end = offers_refused::explained(draft, &refusals).may_pass();
+    (inputs, refusals)
 }
 
 fn without_offers(

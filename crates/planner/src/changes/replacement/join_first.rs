@@ -58,7 +58,7 @@ fn may_add_slot(model: &Model, old: &Slot) -> bool {
 /// Whether the successor's slot can be dropped: the replacement was cancelled or has found no
 /// agent, and the successor has no member, task or effect in flight.
 fn may_remove_slot(model: &Model, old: &Slot) -> bool {
-    let is_over = |new: &Slot| match *old.replacement() {
+    let is_abandoned = |new: &Slot| match *old.replacement() {
         Replacement::HandingOver(_, since) => {
             new.placement().is_none()
                 && new.paused().is_none()
@@ -69,7 +69,7 @@ fn may_remove_slot(model: &Model, old: &Slot) -> bool {
     let Some(new) = model.state.slots().get(old.pod().slot()) else {
         return false;
     };
-    is_over(new)
+    is_abandoned(new)
         && *new.membership() == Membership::Absent
         && !new.runs()
         && old.votes()

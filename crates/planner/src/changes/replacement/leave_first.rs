@@ -19,7 +19,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, strategy: ReplaceMet
         (draft.slot(pod), is_up(draft, pod), obstacle(draft, pod));
     // If a healthy member has to wait, its strategy is chosen again: the resources offered for the
     // successor may be gone by then, and a member that is down may need to be replaced first.
-    let may_change =
+    let should_reconsider =
         is_up && (strategy == ReplaceMethod::LeaveFirst || obstacle.is_some());
     let unsettled = if slot.membership().is_learner()
         && !member_list::is_proven_learner(draft, pod)
@@ -40,7 +40,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, strategy: ReplaceMet
         _ => return retire(draft, pod, strategy),
     };
     draft.poll(pod, reason);
-    if may_change {
+    if should_reconsider {
         draft
             .slot_mut(pod)
             .apply_replacement(ReplaceInput::Reconsider);
@@ -58,7 +58,7 @@ pub(crate) fn has_begun(slot: &Slot) -> bool {
 /// removed.
 pub(super) fn retire(draft: &mut Draft<'_>, pod: SlotName, strategy: ReplaceMethod) {
     let (slot, is_hung) = (draft.slot(pod), stopping::does_not_stop(draft, pod));
-    let cost = if slot.membership().has_vote() {
+    let quorum_risk = if slot.membership().has_vote() {
         draft.count_without(pod).allows_stop().err()
     } else {
         None
@@ -67,18 +67,18 @@ pub(super) fn retire(draft: &mut Draft<'_>, pod: SlotName, strategy: ReplaceMeth
         if slot.is_to_be_replaced() && !pod.is_leaving() {
             give_up(draft, pod, "it has become the only voter");
         }
-        let cost = StopWouldCostQuorum {
+        let quorum_risk = StopWouldCostQuorum {
             healthy_without: 0,
             voters: 1,
         };
-        draft.wait(pod, cost.into());
+        draft.wait(pod, quorum_risk.into());
     } else if draft.has_task_to_stop(pod) && !is_hung {
         // Do not stop a crashing member while there is no quorum to remove it. It would only be
         // launched again, and its executor would never get to report damaged data.
         let crashes = stopping::runs_no_etcd(draft.model, &draft.state, pod);
-        match cost {
-            Some(cost) if crashes && !slot.is_stop_requested() => {
-                draft.wait(pod, cost.into())
+        match quorum_risk {
+            Some(quorum_risk) if crashes && !slot.is_stop_requested() => {
+                draft.wait(pod, quorum_risk.into())
             }
             _ => stopping::stop(draft, pod, StopCause::Replace),
         }
@@ -90,13 +90,14 @@ pub(super) fn retire(draft: &mut Draft<'_>, pod: SlotName, strategy: ReplaceMeth
         draft
             .slot_mut(pod)
             .apply_replacement(ReplaceInput::Reconsider);
-    } else if let Some(cost) = cost {
-        draft.wait(pod, cost.into());
+    } else if let Some(quorum_risk) = quorum_risk {
+        draft.wait(pod, quorum_risk.into());
     } else {
         abandon(draft, pod, strategy == ReplaceMethod::InPlace, is_hung);
     }
 }
 
+/// Marks the member as lost, and gives up its reservation unless it is replaced in place.
 fn abandon(draft: &mut Draft<'_>, pod: SlotName, is_in_place: bool, is_hung: bool) {
     let (now, why) = (draft.now(), reason(draft.slot(pod)));
     if !is_in_place {

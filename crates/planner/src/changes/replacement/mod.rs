@@ -73,11 +73,11 @@ pub(crate) fn request(
 pub(crate) fn request_now(
     draft: &mut Draft<'_>,
     pod: SlotName,
-    how: ReplaceOptions,
+    options: ReplaceOptions,
     cause: ReplaceCause,
 ) {
     let now = draft.now();
-    request(draft.slot_mut(pod), how, cause, now);
+    request(draft.slot_mut(pod), options, cause, now);
     draft.keeps_offers = true;
     draft.wake_in(Duration::from_secs(1));
 }
@@ -161,17 +161,18 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
             *pod,
         )
     });
-    let Some((&busy, others)) = queue.split_first() else {
+    let Some((&active_pod, others)) = queue.split_first() else {
         return;
     };
-    if let Replacement::Requested(request) = *draft.slot(busy).replacement() {
-        search::advance(draft, busy, request);
+    if let Replacement::Requested(request) = *draft.slot(active_pod).replacement() {
+        search::advance(draft, active_pod, request);
     }
-    if let Replacement::MethodChosen(strategy, _) = *draft.slot(busy).replacement() {
-        leave_first::advance(draft, busy, strategy);
+    if let Replacement::MethodChosen(strategy, _) = *draft.slot(active_pod).replacement()
+    {
+        leave_first::advance(draft, active_pod, strategy);
     }
     for pod in others {
-        draft.wait(*pod, WaitingReason::OneAtATime { busy });
+        draft.wait(*pod, WaitingReason::OneAtATime { busy: active_pod });
     }
 }
 

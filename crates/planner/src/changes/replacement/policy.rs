@@ -28,14 +28,16 @@ pub(crate) fn replace_failed_member(draft: &mut Draft<'_>) {
         if !history::counts_for_replacement(draft.model, pod) {
             continue;
         }
-        let (slot, how) = (draft.slot(pod), ReplaceOptions::default());
+        let (slot, options) = (draft.slot(pod), ReplaceOptions::default());
         if !slot.is_deployed() {
             continue;
         }
         match due_at(draft.model, slot) {
             Some(due) if draft.now() < due => draft.wake_at(due),
-            Some(_) if validate(draft.model, pod, how, ReplaceCause::Policy).is_ok() => {
-                return request_now(draft, pod, how, ReplaceCause::Policy);
+            Some(_)
+                if validate(draft.model, pod, options, ReplaceCause::Policy).is_ok() =>
+            {
+                return request_now(draft, pod, options, ReplaceCause::Policy);
             }
             _ => {}
         }
@@ -63,6 +65,9 @@ fn keep_returned_members(draft: &mut Draft<'_>) {
 #[must_use]
 pub fn due_at(model: &Model, slot: &Slot) -> Option<Timestamp> {
     slot.down_since()?;
-    let after = Duration::from_millis(model.target.replace_after_ms?);
-    model.history(slot.name()).counted_downtime.reaches(after)
+    let replace_after = Duration::from_millis(model.target.replace_after_ms?);
+    model
+        .history(slot.name())
+        .counted_downtime
+        .reaches(replace_after)
 }

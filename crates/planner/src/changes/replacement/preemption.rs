@@ -12,20 +12,20 @@ use crate::reconcile::draft::Draft;
 /// Releases at most one unused reservation, so that the replacement of a failed member can have its
 /// agent. No voter has ever run on that reservation, so no data is lost.
 pub(crate) fn free_agent_for_repair(draft: &mut Draft<'_>) {
-    let Some(repair) = placing::repair_without_agent(draft) else {
+    let Some(repair_pod) = placing::repair_without_agent(draft) else {
         return;
     };
-    if placing::may_be_elsewhere(draft.model, &draft.state, repair, true) {
+    if placing::may_be_elsewhere(draft.model, &draft.state, repair_pod, true) {
         return;
     }
-    let yielding = draft.state.slots().names().rfind(|pod| {
-        has_unused_reservation(draft, *pod) && would_help(draft, *pod, repair)
+    let preempted_pod = draft.state.slots().names().rfind(|pod| {
+        has_unused_reservation(draft, *pod) && would_help(draft, *pod, repair_pod)
     });
-    if let Some(pod) = yielding {
+    if let Some(pod) = preempted_pod {
         giving_up::abandon_placement(
             draft,
             pod,
-            &format!("the replacement of {repair} needs the agent"),
+            &format!("the replacement of {repair_pod} needs the agent"),
         );
         draft.wants_declined_offers = true;
     }
@@ -42,10 +42,10 @@ fn has_unused_reservation(draft: &Draft<'_>, pod: SlotName) -> bool {
         && !draft.accept_in_flight(pod)
 }
 
-/// Whether the placement constraints would allow an agent for the pod `repair` if `pod` released
+/// Whether the placement constraints would allow an agent for the pod `repair_pod` if `pod` released
 /// its reservation.
-fn would_help(draft: &Draft<'_>, pod: SlotName, repair: SlotName) -> bool {
+fn would_help(draft: &Draft<'_>, pod: SlotName, repair_pod: SlotName) -> bool {
     let mut state = draft.state.clone();
     state.slots_mut().remove(pod);
-    placing::may_be_elsewhere(draft.model, &state, repair, true)
+    placing::may_be_elsewhere(draft.model, &state, repair_pod, true)
 }

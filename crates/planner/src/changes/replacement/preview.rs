@@ -2,7 +2,7 @@
 //! text.
 //!
 //! Offers are not known in advance, so the text lists what [`choose`] returns for each way in which
-//! the facts may turn out.
+//! the inputs may turn out.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -31,20 +31,20 @@ pub(crate) struct Preview {
 pub(crate) fn preview(
     model: &Assessment<'_>,
     pod: SlotName,
-    how: ReplaceOptions,
+    options: ReplaceOptions,
     destination: Option<&Hostname>,
 ) -> Preview {
-    let mut facts = facts::of_new_request(model, pod, how, ReplaceCause::Operator);
-    facts.request.has_destination = destination.is_some();
-    let allowed =
-        placing::free_agents(model, &model.state, pod, facts.request.leaves_first());
-    let ahead = PrecedingChanges::of(model, pod, facts);
+    let mut inputs = facts::of_new_request(model, pod, options, ReplaceCause::Operator);
+    inputs.request.has_destination = destination.is_some();
+    let allowed_agents =
+        placing::free_agents(model, &model.state, pod, inputs.request.leaves_first());
+    let preceding = PrecedingChanges::of(model, pod, inputs);
     // An agent that another member is leaving may be free by the time this replacement starts.
-    if !ahead.replaced.is_empty() && facts.other_agent == OtherAgent::BeingVacated {
-        facts.other_agent = OtherAgent::Allowed;
+    if !preceding.replaced.is_empty() && inputs.other_agent == OtherAgent::BeingVacated {
+        inputs.other_agent = OtherAgent::Allowed;
     }
     let slot = &model.state.slots()[pod];
-    let choice = choose(facts);
+    let choice = choose(inputs);
     let mut sentences = if slot.placement().is_none()
         && *slot.membership() == Membership::Absent
     {
@@ -52,7 +52,7 @@ pub(crate) fn preview(
             "The pod has no member now, and gets one as soon as an agent fits".to_owned(),
         ]
     } else {
-        describe(choice, facts, destination)
+        describe(choice, inputs, destination)
     };
     if super::is_restarting(model, pod) {
         sentences.insert(
@@ -60,17 +60,17 @@ pub(crate) fn preview(
             "It first waits until the member's restart has ended".to_owned(),
         );
     }
-    if destination.is_none() && facts.may_move() && !allowed.is_empty() {
-        sentences.push(describe_agents(&allowed));
+    if destination.is_none() && inputs.may_move() && !allowed_agents.is_empty() {
+        sentences.push(describe_agents(&allowed_agents));
     }
-    sentences.splice(..0, ahead.describe());
+    sentences.splice(..0, preceding.describe());
     if model.session().is_none() {
         sentences.insert(0, "The replacement waits for a Mesos master".to_owned());
     }
     if let Some(exclusion) = exclusion(model, &model.state, pod) {
         sentences.push(format!("The constraint {exclusion}"));
     }
-    if facts.request.is_voter && quorum::voter_count(&model.state) == 1 {
+    if inputs.request.is_voter && quorum::voter_count(&model.state) == 1 {
         sentences.push(
             "For a moment, both members vote. If either host is lost then, the service needs a `reseed`".to_owned(),
         );
@@ -80,7 +80,7 @@ pub(crate) fn preview(
     }
     Preview {
         text: sentences.join(". ") + ".",
-        may_move: facts.may_move() || choice == Choice::Use(Strategy::TakeOverAgent),
+        may_move: inputs.may_move() || choice == Choice::Use(Strategy::TakeOverAgent),
     }
 }
 
@@ -96,10 +96,10 @@ struct PrecedingChanges {
 }
 
 impl PrecedingChanges {
-    fn of(model: &Model, pod: SlotName, facts: Facts) -> Self {
-        let mut ahead = PrecedingChanges::default();
-        if facts.request.health == Health::Down {
-            return ahead;
+    fn of(model: &Model, pod: SlotName, inputs: Facts) -> Self {
+        let mut preceding = PrecedingChanges::default();
+        if inputs.request.health == Health::Down {
+            return preceding;
         }
         for (other, slot) in model
             .state
@@ -111,9 +111,9 @@ impl PrecedingChanges {
                 && slot.placement().is_some()
                 && model.target.wants(other.current());
             if slot.is_to_be_replaced() || is_joining && slot.is_deployed() {
-                ahead.replaced.insert(other.current());
+                preceding.replaced.insert(other.current());
             } else if is_joining {
-                ahead.added.insert(other);
+                preceding.added.insert(other);
             }
             let is_enrolling = !slot.votes() && *slot.membership() != Membership::Absent;
             let is_missing = slot.is_deployed() && !slot.votes();
@@ -122,10 +122,10 @@ impl PrecedingChanges {
                 || slot.replacement().method().is_some()
                 || slot.replacement().has_successor()
             {
-                ahead.begun.insert(other.current());
+                preceding.begun.insert(other.current());
             }
         }
-        ahead
+        preceding
     }
 
     fn describe(&self) -> Vec<String> {
@@ -190,7 +190,11 @@ fn describe_agents(agents: &[&AgentFacts]) -> String {
     )
 }
 
-fn describe(choice: Choice, facts: Facts, destination: Option<&Hostname>) -> Vec<String> {
+fn describe(
+    choice: Choice,
+    inputs: Facts,
+    destination: Option<&Hostname>,
+) -> Vec<String> {
     let seconds = SEARCH_TIMEOUT.as_secs();
     match choice {
         Choice::Use(Strategy::InPlace) => vec![
@@ -213,8 +217,8 @@ fn describe(choice: Choice, facts: Facts, destination: Option<&Hostname>) -> Vec
                 .to_owned(),
         ],
         Choice::Wait(Wait::Health) => {
-            let mut down = facts;
-            (down.request.health, down.can_vacate) = (Health::Down, !facts.is_host_away);
+            let mut down = inputs;
+            (down.request.health, down.can_vacate) = (Health::Down, !inputs.is_host_away);
             let if_down = match choose(down) {
                 Choice::Use(strategy) if strategy.needs_other_agent() => {
                     "it leaves first, and the new member goes to another agent"
@@ -227,33 +231,33 @@ fn describe(choice: Choice, facts: Facts, destination: Option<&Hostname>) -> Vec
                 format!("If it stays down, {if_down}"),
             ]
         }
-        Choice::Wait(Wait::Agent) if facts.is_host_away && !facts.request.allows_other_agent() => vec![
+        Choice::Wait(Wait::Agent) if inputs.is_host_away && !inputs.request.allows_other_agent() => vec![
             "The member's host is unreachable, so a replacement in place waits until it returns".to_owned(),
         ],
-        Choice::Wait(Wait::Agent) if facts.is_host_away => vec![
+        Choice::Wait(Wait::Agent) if inputs.is_host_away => vec![
             "The member's host is unreachable, so the replacement waits for an agent".to_owned(),
         ],
         Choice::Wait(Wait::Agent) => {
-            let offered = choose(Facts { can_vacate: true, ..facts });
+            let offered = choose(Facts { can_vacate: true, ..inputs });
             vec![format!("Once its agent offers the old volume, {}", outcome(offered))]
         }
-        Choice::Wait(Wait::Offers(_)) => outcomes_of_search(facts, destination),
+        Choice::Wait(Wait::Offers(_)) => outcomes_of_search(inputs, destination),
         other => vec![format!("As things are, {}", outcome(other))],
     }
 }
 
 /// Returns one sentence for each kind of offer that would end the search for an agent, and one for
 /// the case that no such offer arrives.
-fn outcomes_of_search(facts: Facts, destination: Option<&Hostname>) -> Vec<String> {
+fn outcomes_of_search(inputs: Facts, destination: Option<&Hostname>) -> Vec<String> {
     let mut sentences = Vec::new();
-    let expired = Facts {
+    let after_timeout = Facts {
         searched: Some(Duration::MAX),
-        ..facts
+        ..inputs
     };
-    if facts.may_move() {
+    if inputs.may_move() {
         let offered = choose(Facts {
             other_agent: OtherAgent::Offered,
-            ..facts
+            ..inputs
         });
         sentences.push(format!(
             "If {} offers enough resources within {} s, {}",
@@ -262,10 +266,10 @@ fn outcomes_of_search(facts: Facts, destination: Option<&Hostname>) -> Vec<Strin
             outcome(offered)
         ));
     }
-    if facts.request.allows_own_agent() && facts.own_agent == OwnAgent::NoOffer {
+    if inputs.request.allows_own_agent() && inputs.own_agent == OwnAgent::NoOffer {
         let offered = choose(Facts {
             own_agent: OwnAgent::OtherVolume,
-            ..expired
+            ..after_timeout
         });
         let condition = if sentences.is_empty() {
             "If"
@@ -277,7 +281,7 @@ fn outcomes_of_search(facts: Facts, destination: Option<&Hostname>) -> Vec<Strin
             outcome(offered)
         ));
     }
-    sentences.push(format!("Otherwise {}", outcome(choose(expired))));
+    sentences.push(format!("Otherwise {}", outcome(choose(after_timeout))));
     sentences
 }
 

@@ -14,7 +14,7 @@ use crate::waiting::{Cause, WaitingReason};
 
 pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, request: ReplaceRequest) {
     let (now, is_down) = (draft.now(), draft.model.health(pod).is_down);
-    let searched = now.since(request.since);
+    let search_duration = now.since(request.since);
     // A member that is down does not wait for the previous replacement, which may itself be unable
     // to finish until the down member has a successor.
     let unsettled = if is_down {
@@ -28,7 +28,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, request: ReplaceRequ
     if let Some(reason) = obstacle(draft, pod).or(unsettled) {
         // Time spent waiting for other members does not count towards the search timeout. The timer
         // is reset only every half timeout, to limit writes to the state store.
-        if searched > SEARCH_TIMEOUT / 2 && (is_down || is_up(draft, pod)) {
+        if search_duration > SEARCH_TIMEOUT / 2 && (is_down || is_up(draft, pod)) {
             draft
                 .slot_mut(pod)
                 .apply_replacement(ReplaceInput::RestartSearch(now));
@@ -36,13 +36,13 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, request: ReplaceRequ
         return draft.poll(pod, reason);
     }
 
-    let (facts, refused) = facts::of_search(draft, pod, request);
-    let choice = strategy::choose(facts);
-    let refusals = offers_refused::explained(draft, &refused);
+    let (inputs, refusals_by_agent) = facts::of_search(draft, pod, request);
+    let choice = strategy::choose(inputs);
+    let refusals = offers_refused::explained(draft, &refusals_by_agent);
     if !matches!(choice, Choice::Use(strategy) if strategy.needs_other_agent()) {
         // An offer is only visible for one pass, so remember for later passes why each agent was
         // refused.
-        draft.refusals.insert(pod, refused);
+        draft.refusals.insert(pod, refusals_by_agent);
     }
     match choice {
         Choice::Use(strategy) => {

@@ -46,6 +46,7 @@ pub(super) enum Health {
     Down,
 }
 
+/// Everything that [`choose`] bases its decision on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Facts {
     pub(super) request: Request,
@@ -91,6 +92,7 @@ pub(super) enum OwnAgent {
     Refused,
 }
 
+/// The decision for a replacement: use a strategy, wait, or refuse the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Choice {
     Use(Strategy),
@@ -193,53 +195,54 @@ impl Strategy {
     }
 }
 
-pub(super) fn choose(facts: Facts) -> Choice {
-    if let Some(refusal) = refusal_of_new_request(facts) {
+pub(super) fn choose(inputs: Facts) -> Choice {
+    if let Some(refusal) = refusal_of_new_request(inputs) {
         return Choice::Refuse(refusal);
     }
-    if facts.request.health == Health::Uncertain {
+    if inputs.request.health == Health::Uncertain {
         return Choice::Wait(Wait::Health);
     }
-    if let Some(strategy) = on_other_agent(facts) {
+    if let Some(strategy) = on_other_agent(inputs) {
         return Choice::Use(strategy);
     }
-    let on_own_agent = on_own_agent(facts);
-    let limit = search_limit(facts, on_own_agent);
-    if facts.searched.unwrap_or_default() < limit {
-        return Choice::Wait(Wait::Offers(limit));
+    let on_own_agent = on_own_agent(inputs);
+    let timeout = search_limit(inputs, on_own_agent);
+    if inputs.searched.unwrap_or_default() < timeout {
+        return Choice::Wait(Wait::Offers(timeout));
     }
-    if facts.request.health == Health::Down
-        && !facts.can_vacate
-        && !facts.request.has_destination
+    if inputs.request.health == Health::Down
+        && !inputs.can_vacate
+        && !inputs.request.has_destination
     {
         return Choice::Wait(Wait::Agent);
     }
     match on_own_agent {
         Some(strategy) => Choice::Use(strategy),
-        None if facts.request.must_leave_host() => Choice::Refuse(Refusal::ExcludedHost),
+        None if inputs.request.must_leave_host() => Choice::Refuse(Refusal::ExcludedHost),
         None => Choice::Refuse(Refusal::NoCapacity),
     }
 }
 
 /// Refuses a new request that cannot succeed in the current state. A request that was already
 /// accepted is not refused here, because the obstacle may be temporary.
-fn refusal_of_new_request(facts: Facts) -> Option<Refusal> {
-    let request = facts.request;
-    if facts.searched.is_some() || !request.is_voter {
+fn refusal_of_new_request(inputs: Facts) -> Option<Refusal> {
+    let request = inputs.request;
+    if inputs.searched.is_some() || !request.is_voter {
         return None;
     }
-    if request.is_sole_voter() && (request.health != Health::Serving || !facts.may_move())
+    if request.is_sole_voter()
+        && (request.health != Health::Serving || !inputs.may_move())
     {
         return Some(Refusal::SoleVoter);
     }
-    if request.how.place == NewPlace::Elsewhere && !facts.may_move() {
+    if request.how.place == NewPlace::Elsewhere && !inputs.may_move() {
         return Some(Refusal::NoOtherAgent);
     }
     None
 }
 
-fn on_other_agent(facts: Facts) -> Option<Strategy> {
-    let request = facts.request;
+fn on_other_agent(inputs: Facts) -> Option<Strategy> {
+    let request = inputs.request;
     if !request.allows_other_agent() {
         return None;
     }
@@ -247,24 +250,24 @@ fn on_other_agent(facts: Facts) -> Option<Strategy> {
     let is_urgent = request.leaves_first()
         && request.health == Health::Down
         && !request.has_destination;
-    match facts.other_agent {
+    match inputs.other_agent {
         OtherAgent::Offered if request.leaves_first() => Some(Strategy::Evict),
         OtherAgent::Offered => Some(Strategy::JoinFirst),
         OtherAgent::Allowed if is_urgent => Some(Strategy::Evict),
         // The down member cannot wait until that agent is free, because the leaving member is only
         // removed after the down member.
-        OtherAgent::BeingVacated if is_urgent && facts.is_host_away => {
+        OtherAgent::BeingVacated if is_urgent && inputs.is_host_away => {
             Some(Strategy::TakeOverAgent)
         }
         OtherAgent::Allowed | OtherAgent::BeingVacated | OtherAgent::Unavailable => None,
     }
 }
 
-fn on_own_agent(facts: Facts) -> Option<Strategy> {
-    if !facts.request.allows_own_agent() {
+fn on_own_agent(inputs: Facts) -> Option<Strategy> {
+    if !inputs.request.allows_own_agent() {
         return None;
     }
-    match facts.own_agent {
+    match inputs.own_agent {
         OwnAgent::Volume => Some(Strategy::InPlace),
         OwnAgent::OtherVolume => Some(Strategy::OtherVolume),
         OwnAgent::NoOffer | OwnAgent::Refused => None,
@@ -273,14 +276,14 @@ fn on_own_agent(facts: Facts) -> Option<Strategy> {
 
 /// Returns how long to wait for offers before the strategy is final. Zero if no offer could change
 /// the strategy.
-fn search_limit(facts: Facts, on_own_agent: Option<Strategy>) -> Duration {
+fn search_limit(inputs: Facts, on_own_agent: Option<Strategy>) -> Duration {
     let lacks_own_agent = on_own_agent.is_none();
-    let awaits_own_agent = lacks_own_agent && facts.request.allows_own_agent();
-    if lacks_own_agent && facts.refusal_may_end {
+    let awaits_own_agent = lacks_own_agent && inputs.request.allows_own_agent();
+    if lacks_own_agent && inputs.refusal_may_end {
         PORT_TIMEOUT
-    } else if awaits_own_agent && facts.own_agent == OwnAgent::NoOffer {
+    } else if awaits_own_agent && inputs.own_agent == OwnAgent::NoOffer {
         2 * SEARCH_TIMEOUT
-    } else if awaits_own_agent || facts.may_move() {
+    } else if awaits_own_agent || inputs.may_move() {
         SEARCH_TIMEOUT
     } else {
         Duration::ZERO

@@ -50,15 +50,15 @@ pub fn available(model: &Model, pod: SlotName) -> Option<DiskRoom> {
 /// within seconds.
 fn reclaimable_volume(model: &Model, pod: SlotName) -> Option<&Volume> {
     let slot = model.state.slots().get(pod)?;
-    let (volume, known) = (slot.volume()?, &model.inventory.known_backups);
+    let (volume, known_backups) = (slot.volume()?, &model.inventory.known_backups);
     let can_delete = slot.votes()
         && slot.running().is_some_and(|launch| !launch.paused)
         && !model.is_unreachable(pod);
     let has_backup = |copy: &DataCopy| {
-        let check = copy.backup_id().and_then(|id| known.check(id));
+        let check = copy.backup_id().and_then(|id| known_backups.check(id));
         matches!(check, Some(BackupCheck::Restorable(_)))
     };
-    let is_overdue = known.requests.iter().any(|((id, _), request)| {
+    let is_overdue = known_backups.requests.iter().any(|((id, _), request)| {
         id == volume.id() && model.clock.since(request.since) >= REPORT_TIMEOUT
     });
     (can_delete && !is_overdue && volume.contents().copies.iter().all(has_backup))
@@ -68,10 +68,10 @@ fn reclaimable_volume(model: &Model, pod: SlotName) -> Option<&Volume> {
 /// Whether the restore needs the space of a copy that an executor is about to delete.
 pub(super) fn awaits_deletion(draft: &Draft<'_>) -> bool {
     let model = draft.model;
-    let requested = draft.state.restore().map(|restore| restore.since);
-    let connected = model.session().map(|session| session.since);
-    let may_get_report = requested
-        .max(connected)
+    let requested_at = draft.state.restore().map(|restore| restore.since);
+    let connected_at = model.session().map(|session| session.since);
+    let may_get_report = requested_at
+        .max(connected_at)
         .is_some_and(|since| draft.now().since(since) < REPORT_TIMEOUT);
     model.state.slots().names().any(|pod| {
         let Some(volume) = reclaimable_volume(model, pod) else {
@@ -94,7 +94,7 @@ fn copies_on_disk(disk: &DiskRoom) -> u64 {
     }
 }
 
-/// Checks that the disks have enough space to restore a backup of `bytes` bytes. Both the dry run
+/// Checks that the disks have enough space to restore a backup of `backup_bytes`. Both the dry run
 /// and the restore call this.
 ///
 /// # Errors
@@ -103,12 +103,12 @@ fn copies_on_disk(disk: &DiskRoom) -> u64 {
 pub fn validate_all(
     target: &Target,
     disks: impl IntoIterator<Item = (SlotName, DiskRoom)>,
-    bytes: u64,
+    backup_bytes: u64,
     flags: Flags<'_>,
-    is_served: bool,
+    is_serving: bool,
 ) -> Result<(), String> {
     // If the cluster is down and its data may be deleted, nothing is lost by trying.
-    if !is_served && flags.deletes_old {
+    if !is_serving && flags.deletes_old {
         return Ok(());
     }
     disks
@@ -117,10 +117,16 @@ pub fn validate_all(
         .try_for_each(|(pod, mut disk)| {
             // In a restore in place, the backup is downloaded to the volume and becomes the
             // database, so all free space is usable.
-            if bytes <= largest_in_place(target) {
+            if backup_bytes <= largest_in_place(target) {
                 disk.snapshot_bytes = disk.free_bytes;
             }
-            validate_disk(pod, &disk, bytes, flags.deletes_old, flags.without_saving)
+            validate_disk(
+                pod,
+                &disk,
+                backup_bytes,
+                flags.deletes_old,
+                flags.without_saving,
+            )
         })
 }
 
@@ -138,7 +144,7 @@ pub struct Flags<'a> {
 fn validate_disk(
     pod: SlotName,
     disk: &DiskRoom,
-    bytes: u64,
+    backup_bytes: u64,
     deletes_old: bool,
     without_saving: bool,
 ) -> Result<(), String> {
@@ -153,9 +159,9 @@ fn validate_disk(
     let copies = copies_on_disk(disk);
     let after_deletion =
         disk.snapshot_bytes + disk.data_bytes.saturating_sub(NEW_WAL_BYTES) / copies;
-    let deletion_helps = bytes <= after_deletion;
-    let needed = restore_bytes(bytes, copies, !without_saving);
-    if bytes <= disk.snapshot_bytes && needed <= disk.free_bytes
+    let deletion_helps = backup_bytes <= after_deletion;
+    let needed = restore_bytes(backup_bytes, copies, !without_saving);
+    if backup_bytes <= disk.snapshot_bytes && needed <= disk.free_bytes
         || deletes_old && deletion_helps
     {
         return Ok(());
@@ -165,7 +171,7 @@ fn validate_disk(
     } else {
         "Free space there; deleting the current data would not be enough"
     };
-    if bytes <= disk.snapshot_bytes {
+    if backup_bytes <= disk.snapshot_bytes {
         return Err(format!(
             "the disk of {pod} has {} MB free, and the restore needs {} MB beside the current data, with its WAL files. {remedy}",
             disk.free_bytes >> 20,
@@ -175,7 +181,7 @@ fn validate_disk(
     Err(format!(
         "the disk of {pod} has space for a backup of {} MB, and this one has {} MB. {remedy}",
         disk.snapshot_bytes >> 20,
-        megabytes(bytes)
+        megabytes(backup_bytes)
     ))
 }
 
@@ -220,7 +226,7 @@ fn obstacle(
     pod: SlotName,
     disk: &DiskRoom,
 ) -> Option<String> {
-    let is_served = draft.model.has_quorum();
+    let is_serving = draft.model.has_quorum();
     match restore.source()? {
         RestoreSource::Backup { bytes, .. } => {
             let flags = Flags {
@@ -233,7 +239,7 @@ fn obstacle(
                 [(pod, *disk)],
                 *bytes,
                 flags,
-                is_served,
+                is_serving,
             )
             .err()
         }

@@ -119,15 +119,15 @@ fn releases(draft: &Draft<'_>, pod: SlotName) -> Vec<Release> {
     permits.filter_map(ReleasePermit::into_release).collect()
 }
 
-/// Whether the last request to the executor, sent at `asked`, is out of date: since then, staging
+/// Whether the last request to the executor, sent at `sent_at`, is out of date: since then, staging
 /// or an upload has begun, or the member has started and set the former data aside.
-fn is_request_outdated(draft: &Draft<'_>, pod: SlotName, asked: Timestamp) -> bool {
+fn is_request_outdated(draft: &Draft<'_>, pod: SlotName, sent_at: Timestamp) -> bool {
     let upload = draft.state.export().map(|export| export.upload.since);
     upload
         .into_iter()
         .chain(draft.state.staging().map(|staging| staging.since))
         .chain(draft.model.seen(pod).answering_since())
-        .any(|begun| asked < begun && begun <= draft.now())
+        .any(|begun| sent_at < begun && begun <= draft.now())
 }
 
 pub(crate) fn note_report(model: &mut Model, report: VolumeReport) {
@@ -166,9 +166,9 @@ pub fn report(model: &Model, pod: SlotName) -> Option<&VolumeReport> {
 /// Returns how long the pod's executor has been silent, counted from the latest of its last report,
 /// the first request at `since`, and this scheduler's subscription to Mesos.
 pub(crate) fn silence(draft: &Draft<'_>, pod: SlotName, since: Timestamp) -> Duration {
-    let heard = draft.model.seen(pod).volume.as_ref().map(|(at, _)| *at);
-    let connected = draft.model.session().map(|it| it.since);
+    let last_report_at = draft.model.seen(pod).volume.as_ref().map(|(at, _)| *at);
+    let connected_at = draft.model.session().map(|it| it.since);
     draft
         .now()
-        .since(heard.max(connected).unwrap_or(since).max(since))
+        .since(last_report_at.max(connected_at).unwrap_or(since).max(since))
 }

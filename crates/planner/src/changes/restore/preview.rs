@@ -51,9 +51,10 @@ fn proven(model: &Model) -> impl Iterator<Item = &LaunchConfig> {
 /// Describes the configuration change that restored members would get from the target, if no voter
 /// has served with the target's configuration yet. Otherwise returns `None`.
 fn untested_change(model: &Model) -> Option<String> {
-    let wanted = model.target.launch_config(model.target.tls);
-    let mut changes = proven(model)
-        .map(|launch_config| launch_config::describe_change(launch_config, &wanted));
+    let target_config = model.target.launch_config(model.target.tls);
+    let mut changes = proven(model).map(|launch_config| {
+        launch_config::describe_change(launch_config, &target_config)
+    });
     let first = changes.next()??;
     changes.all(|change| change.is_some()).then_some(first)
 }
@@ -78,13 +79,13 @@ pub(crate) fn options_obstacle(model: &Assessment<'_>) -> Option<String> {
     // After a failed update, restored members get the previous options, but backups are checked
     // against the target. The previous options must therefore support whatever the target does.
     let target = &model.target;
-    let fits = |launch_config: &LaunchConfig| {
+    let supports_target = |launch_config: &LaunchConfig| {
         launch_config.program.version >= target.program.version
             && launch_config.tuning.quota_backend_bytes
                 >= target.tuning.quota_backend_bytes
             && launch_config.tuning.client_cert_auth >= target.tuning.client_cert_auth
     };
-    (!proven(model).all(fits)).then(|| {
+    (!proven(model).all(supports_target)).then(|| {
         "an update of etcd, its quota or mTLS has failed, and the backup may need it. Repair the update, or run `update cancel`"
             .to_owned()
     })
@@ -102,15 +103,15 @@ pub(crate) fn remarks(
     }
     let has_update_failed =
         launch_config::failed_update_pod(model, &model.state).is_some();
-    let options = if has_update_failed {
+    let change = if has_update_failed {
         None
     } else {
         untested_change(model)
     };
-    let options = options.map(|change| {
+    let options_warning = change.map(|change| {
         format!("All members start with {change}, and none has served with that yet.")
     });
-    let data = match safety_backup(model, fenced) {
+    let backup_warning = match safety_backup(model, fenced) {
         SafetyBackup::Impossible => Some(
             "NO SAFETY BACKUP IS EXPECTED: no volume was last seen with complete data. What the new members still \
              find there is saved, see `backup list`. If `status` names other directories, save those first.",
@@ -123,17 +124,17 @@ pub(crate) fn remarks(
             "THE SAFETY BACKUP MAY LACK THE NEWEST WRITES: most volumes are lost or damaged. What can still be read \
              stays there until it is saved.",
         ),
-        SafetyBackup::Complete => (options.is_some() || !fenced.is_empty())
+        SafetyBackup::Complete => (options_warning.is_some() || !fenced.is_empty())
             .then_some("The current data stays on the volumes until the scheduler has saved it as another backup."),
     };
-    let fence = (!fenced.is_empty()).then_some(
+    let fence_warning = (!fenced.is_empty()).then_some(
         "Fenced pods take no part in staging, and need other agents for their new members. If a fenced host \
          returns, its volume is saved or retained.",
     );
-    let sentences: Vec<&str> = data
+    let sentences: Vec<&str> = backup_warning
         .into_iter()
-        .chain(fence)
-        .chain(options.as_deref())
+        .chain(fence_warning)
+        .chain(options_warning.as_deref())
         .collect();
     (!sentences.is_empty()).then(|| sentences.join(" "))
 }

@@ -129,7 +129,7 @@ pub(crate) fn record_stop(
 ) {
     let (model, state) = (draft.model, &mut draft.state);
     let CurrentCluster { replaced, copies } = current;
-    let of_members = state
+    let member_slots = state
         .slots()
         .values()
         .filter(|slot| slot.membership().member_id().is_some());
@@ -144,7 +144,7 @@ pub(crate) fn record_stop(
     };
     let saves_voter =
         !restore.without_saving && copies.iter().any(|(_, origin)| is_intact(origin));
-    let may_have_more = |volume: &&Volume| {
+    let may_have_unsaved_writes = |volume: &&Volume| {
         // A volume that waits for an operator is always marked, because the operator can release it
         // at any time, even after the other copies were lost without a backup.
         if volume.awaits_operator() || volume.fault() == Some(VolumeFault::Missing) {
@@ -160,9 +160,9 @@ pub(crate) fn record_stop(
             && !saves_voter
             && volume.has_had_member_of(replaced.cluster_id)
     };
-    let unread: Vec<ReservationId> = of_members
+    let unread: Vec<ReservationId> = member_slots
         .filter_map(Slot::volume)
-        .chain(state.left_volumes().iter().filter(may_have_more))
+        .chain(state.left_volumes().iter().filter(may_have_unsaved_writes))
         .map(|volume| volume.id().clone())
         .filter(|id| copies.iter().all(|(expected, _)| expected != id))
         .collect();
@@ -179,20 +179,20 @@ pub(super) fn obstacle(model: &Assessment<'_>, fenced: &[SlotName]) -> Option<St
     let replaced =
         ReplacedCluster::new(state.cluster().reported_id()?, quorum::voters(state).len());
     let copies = copies(model, state, fenced, true);
-    let to_read = replaced.read_quorum
+    let required_copies = replaced.read_quorum
         + copies.iter().filter(|(_, origin)| !origin.is_voter).count();
     let pods = copies
         .iter()
         .filter_map(|(volume, _)| state.slot_with(volume));
-    let (read, unread): (Vec<SlotName>, Vec<SlotName>) = pods.partition(|pod| {
+    let (readable, unreadable): (Vec<SlotName>, Vec<SlotName>) = pods.partition(|pod| {
         !pod.is_leaving()
             && model.target.wants(*pod)
             && !state.slots()[*pod].is_held_paused()
     });
-    if read.len() >= to_read {
+    if readable.len() >= required_copies {
         return None;
     }
-    let pod = unread
+    let pod = unreadable
         .iter()
         .find(|pod| state.volume_fault(**pod).is_none())?;
     Some(format!(
@@ -297,7 +297,7 @@ fn unconfirmed_backup<'a>(
     }
     let restore = state.restore()?;
     let (backups, voters) = (Backups::of(model, now), Voters::of(state, false));
-    let mut unproved = None;
+    let mut unconfirmed_id = None;
     for volume in state.slots().values().filter_map(Slot::volume) {
         for copy in &volume.contents().copies {
             if !restore.can_roll_back_to(copy.cluster_id) {
@@ -306,11 +306,11 @@ fn unconfirmed_backup<'a>(
             match release_guard::permit(Subject::Copy(volume, copy), &backups, &voters) {
                 Ok(_) => return None,
                 Err(ReleaseBlocker::Spare) => {}
-                Err(_) => unproved = unproved.or(copy.backup_id()),
+                Err(_) => unconfirmed_id = unconfirmed_id.or(copy.backup_id()),
             }
         }
     }
-    unproved
+    unconfirmed_id
 }
 
 /// Tracks since when the restored cluster's initial members have been waiting for the safety backup
@@ -393,8 +393,8 @@ fn why_unconfirmed(draft: &Draft<'_>) -> Option<String> {
         return None;
     }
     let id = unconfirmed_backup(draft.model, &draft.state, draft.now())?;
-    let known = &draft.model.inventory.known_backups;
-    let why = match known.check(id).and_then(BackupCheck::defect) {
+    let known_backups = &draft.model.inventory.known_backups;
+    let why = match known_backups.check(id).and_then(BackupCheck::defect) {
         Some(why) => why.to_owned(),
         None => format!(
             "listing the backup store takes more than {} s",
@@ -410,17 +410,17 @@ fn why_unconfirmed(draft: &Draft<'_>) -> Option<String> {
 /// Returns why the old data could not be saved in a safety backup, once enough attempts have
 /// failed.
 fn why_unsaved(state: &PersistedState) -> Option<String> {
-    let data = state.unsaved_clusters().last()?;
+    let replaced = state.unsaved_clusters().last()?;
     // Do not give up yet if copies are expendable (`--without-saving-present-data`): they are
     // discarded once an upload of each copy has been tried.
-    let failures = data.failures.in_a_row;
-    let copies = state.copies_of(data);
+    let failures = replaced.failures.in_a_row;
+    let copies = state.copies_of(replaced);
     let awaits_discard = copies.unsaved().any(|(_, copy)| copy.origin.is_expendable)
         && (failures as usize) < copies.volume_count();
     if failures < MAX_SAVE_ATTEMPTS || awaits_discard {
         return None;
     }
-    let why = data.failures.last.as_ref()?;
+    let why = replaced.failures.last.as_ref()?;
     Some(format!(
         "the current data cannot be saved before it is deleted: {why}"
     ))
@@ -439,12 +439,12 @@ pub(super) fn awaits_report(state: &PersistedState, volume: &Volume) -> bool {
 /// and the plan does not wait for further attempts.
 pub(super) fn first_attempt(model: &Model) -> Option<(SlotName, WaitingReason)> {
     let persisted = &model.state;
-    let data = to_be_saved(persisted)
+    let replaced = to_be_saved(persisted)
         .filter(|it| it.failures.in_a_row == 0)
         .last()?;
     let export = persisted
         .export()
-        .filter(|export| export.copy.owner.cluster_id == data.cluster_id);
+        .filter(|export| export.copy.owner.cluster_id == replaced.cluster_id);
     let uploader = export
         .and_then(|export| Some((persisted.slot_with(export.volume.id())?, export)));
     let progress = match uploader
@@ -479,7 +479,7 @@ pub(crate) fn to_be_saved(
 }
 
 /// Whether the current reseed or rollback starts from a copy of this replaced cluster's data.
-pub(crate) fn is_source(state: &PersistedState, data: &ReplacedCluster) -> bool {
+pub(crate) fn is_source(state: &PersistedState, replaced: &ReplacedCluster) -> bool {
     let source = state.restore().and_then(Restore::member);
-    source.is_some_and(|source| source.identity.cluster_id == data.cluster_id)
+    source.is_some_and(|source| source.identity.cluster_id == replaced.cluster_id)
 }

@@ -92,12 +92,12 @@ pub fn capacity(model: &Model) -> Result<u64, String> {
 
 /// Sets the backup that a restore expects to use while its check is still running. If that differs
 /// from the previous candidate, anything staged so far is dropped.
-pub(crate) fn set_candidate(model: &mut Model, from: &RestoreSource) {
+pub(crate) fn set_candidate(model: &mut Model, source: &RestoreSource) {
     let restore = model.state.restore();
     let Some(restore) = restore.filter(|restore| restore.awaits_check()) else {
         return;
     };
-    let candidate = Some((restore.number, from.clone()));
+    let candidate = Some((restore.number, source.clone()));
     if model.inventory.restore_candidate != candidate {
         model.inventory.restore_candidate = candidate;
         model.state.end_staging();
@@ -109,12 +109,12 @@ pub(crate) fn set_candidate(model: &mut Model, from: &RestoreSource) {
 fn expected_restore(model: &Model, state: &PersistedState) -> Option<Restore> {
     let mut restore = state.restore().cloned()?;
     if restore.awaits_check() {
-        let (_, from) = model
+        let (_, source) = model
             .inventory
             .restore_candidate
             .clone()
             .filter(|(number, _)| *number == restore.number)?;
-        restore.stage = RestoreStage::Restoring(from);
+        restore.stage = RestoreStage::Restoring(source);
     }
     matches!(restore.source(), Some(RestoreSource::Backup { .. })).then_some(restore)
 }

@@ -194,7 +194,7 @@ pub(crate) fn check_no_client_is_served(
     model: &Assessment<'_>,
     fenced: &[SlotName],
 ) -> Result<(), String> {
-    let named = |pod: SlotName| match model.finding(pod) {
+    let describe_member = |pod: SlotName| match model.finding(pod) {
         finding if finding.is_unknown() => {
             format!("{pod} ({})", serving::describe(model, pod, finding))
         }
@@ -204,7 +204,7 @@ pub(crate) fn check_no_client_is_served(
     if pods.is_empty() {
         return Ok(());
     }
-    Err(Vec::from_iter(pods.into_iter().map(named)).join(", "))
+    Err(Vec::from_iter(pods.into_iter().map(describe_member)).join(", "))
 }
 
 /// Returns the comma-separated names of the voters that were seen serving clients, or `None` if
@@ -262,9 +262,9 @@ pub(crate) fn awaiting_volume_check(model: &Assessment<'_>) -> Vec<SlotName> {
 /// Returns the names of the members that serve clients, if the scheduler itself is served by none
 /// of them and so cannot save their data.
 fn members_serving_only_clients(model: &Assessment<'_>) -> Option<String> {
-    let reached = Reason::ServesScheduler;
+    let serves_scheduler = Reason::ServesScheduler;
     let mut voters = quorum::voters(&model.state).into_iter();
-    let is_reached = voters.any(|voter| model.finding(voter).reason == reached);
+    let is_reached = voters.any(|voter| model.finding(voter).reason == serves_scheduler);
     if is_reached {
         return None;
     }
@@ -288,7 +288,7 @@ fn is_stuck(model: &Model) -> bool {
     !model.state.cluster().is_formed() && has_failed
 }
 
-/// Checks whether the cluster can be reseeded from the data of the member in slot `index`. The
+/// Checks whether the cluster can be reseeded from the data of the member in slot `source_pod`. The
 /// hosts of the `fenced` pods are assumed never to return.
 ///
 /// # Errors
@@ -296,13 +296,13 @@ fn is_stuck(model: &Model) -> bool {
 /// Returns why the reseed is refused.
 pub fn validate_reseed(
     model: &Model,
-    index: SlotName,
+    source_pod: SlotName,
     fenced: &[SlotName],
 ) -> Result<(), RestoreRefusal> {
     let model = &assess(model);
     if !model.state.cluster().is_formed() {
         return match (model.state.lifecycle(), model.state.restore()) {
-            (Lifecycle::AwaitingSource(SwitchStep::Stopped), _) => validate_source(model, index, fenced),
+            (Lifecycle::AwaitingSource(SwitchStep::Stopped), _) => validate_source(model, source_pod, fenced),
             (Lifecycle::AwaitingSource(_), _) => Err(RestoreRefusal::Unreachable(
                 "members of the failed restore still run. Restore a backup, or wait until they have stopped".to_owned(),
             )),
@@ -320,8 +320,8 @@ pub fn validate_reseed(
     }
     let may_vote = |voter: &&SlotName| !fenced.contains(voter) && may_run(model, **voter);
     let running: Vec<&SlotName> = voters.iter().filter(may_vote).collect();
-    let count = quorum::voter_count(&model.state);
-    if count > 1 && running.len() >= quorum::majority(count) {
+    let voter_count = quorum::voter_count(&model.state);
+    if voter_count > 1 && running.len() >= quorum::majority(voter_count) {
         if !quorum_loss::are_scattered(&model.state, &running)
             && !quorum_loss::is_deadlocked(model)
             && !reseed::is_choice_open(model)
@@ -335,66 +335,66 @@ pub fn validate_reseed(
     }
     validate_request(model)?;
     validate_stop(model, fenced, CurrentData::Reseeded)?;
-    validate_source(model, index, fenced)
+    validate_source(model, source_pod, fenced)
 }
 
 /// Checks that the pod has data from which the cluster can be reseeded.
 fn validate_source(
     model: &Model,
-    index: SlotName,
+    pod: SlotName,
     fenced: &[SlotName],
 ) -> Result<(), RestoreRefusal> {
-    let slot = model.state.slots().get(index);
+    let slot = model.state.slots().get(pod);
     let votes = slot.is_some_and(|slot| slot.votes() && slot.runs());
-    if fenced.contains(&index) {
-        return Err(RestoreRefusal::SourceFenced(index));
+    if fenced.contains(&pod) {
+        return Err(RestoreRefusal::SourceFenced(pod));
     }
-    if reseed::source(model, &copies::rank(model), index).is_some() {
+    if reseed::source(model, &copies::rank(model), pod).is_some() {
         return Ok(());
     }
-    if links::is_data_deleted(model, index) || model.state.volume_fault(index).is_some() {
-        return Err(RestoreRefusal::DataUnusable(index));
+    if links::is_data_deleted(model, pod) || model.state.volume_fault(pod).is_some() {
+        return Err(RestoreRefusal::DataUnusable(pod));
     }
-    match is_known_to_run(model, index) && votes {
+    match is_known_to_run(model, pod) && votes {
         true => Ok(()),
-        false => Err(RestoreRefusal::NotRunning(index)),
+        false => Err(RestoreRefusal::NotRunning(pod)),
     }
 }
 
 /// Whether the pod's etcd runs, according to its executor's reports. Returns `None` if only the
 /// Mesos task is known to run, which happens because Mesos does not repeat executors' reports to a
 /// restarted scheduler.
-fn has_started(model: &Model, index: SlotName) -> Option<bool> {
-    let Some(launch) = model.running(index) else {
+fn has_started(model: &Model, pod: SlotName) -> Option<bool> {
+    let Some(launch) = model.running(pod) else {
         return Some(false);
     };
-    let is_gone = model.state.slots()[index].notes().host_gone;
-    if launch.paused || is_gone || model.is_unreachable(index) {
+    let is_gone = model.state.slots()[pod].notes().host_gone;
+    if launch.paused || is_gone || model.is_unreachable(pod) {
         return Some(false);
     }
-    let phase = model.phase(index)?;
+    let phase = model.phase(pod)?;
     let has_started = matches!(phase, Phase::EtcdStarted | Phase::Answering { .. });
     Some(has_started)
 }
 
 /// Whether a member may serve clients.
-fn may_run(model: &Model, index: SlotName) -> bool {
-    model.state.volume_fault(index).is_none() && has_started(model, index).unwrap_or(true)
+fn may_run(model: &Model, pod: SlotName) -> bool {
+    model.state.volume_fault(pod).is_none() && has_started(model, pod).unwrap_or(true)
 }
 
 /// Whether the member is known to be up and to have its data, from a report of its executor or a
 /// response of its etcd.
-fn is_known_to_run(model: &Model, index: SlotName) -> bool {
-    let member_id = model.state.identity_of(index).map(|it| it.member_id);
+fn is_known_to_run(model: &Model, pod: SlotName) -> bool {
+    let member_id = model.state.identity_of(pod).map(|it| it.member_id);
     let answers = || {
-        let answer = model.readings(index);
+        let answer = model.readings(pod);
         answer.is_some_and(|answer| Some(answer.member_id()) == member_id)
     };
-    let has_log = || {
-        let disk = model.seen(index).disk_space_report;
+    let has_wal = || {
+        let disk = model.seen(pod).disk_space_report;
         disk.is_some_and(|disk| disk.log_end.is_some())
     };
-    has_started(model, index).unwrap_or_else(|| answers() || has_log())
+    has_started(model, pod).unwrap_or_else(|| answers() || has_wal())
 }
 
 /// Returns a refusal message if an unfenced member may still run on an unreachable agent, where

@@ -43,6 +43,7 @@ const CLIENT_COMPACTION_GRACE: Duration = Duration::from_secs(3600);
 /// member in turn.
 const ROUND_BACKOFF: Backoff = Backoff::from_secs(120, 3600);
 
+/// Everything that [`decide`] bases its decision on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Facts {
     pub(super) is_enabled: bool,
@@ -73,6 +74,7 @@ pub(super) struct Alarm {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FailedRound {
+    /// How many automatic rounds have run for this alarm.
     pub(super) count: u32,
     pub(super) begun_ago: Duration,
     pub(super) has_failed_to_compact: bool,
@@ -104,21 +106,21 @@ pub(super) enum Action {
     FreeSpace,
 }
 
-pub(super) fn decide(facts: &Facts) -> Option<Action> {
-    if !facts.is_enabled || facts.is_busy {
+pub(super) fn decide(inputs: &Facts) -> Option<Action> {
+    if !inputs.is_enabled || inputs.is_busy {
         return None;
     }
-    if let Some(alarm) = facts.alarm {
+    if let Some(alarm) = inputs.alarm {
         return needs_round(alarm).then_some(Action::FreeSpace);
     }
-    let client_compacts = facts
+    let client_compacts = inputs
         .client_compacted_ago
         .is_some_and(|ago| ago < CLIENT_COMPACTION_GRACE);
-    if facts.has_auto_compaction || client_compacts {
+    if inputs.has_auto_compaction || client_compacts {
         return None;
     }
-    let database = facts.database?;
-    if database.is_restoring_prefix || facts.is_backing_off {
+    let database = inputs.database?;
+    if database.is_restoring_prefix || inputs.is_backing_off {
         return None;
     }
     if database.in_use < database.share(COMPACT_FROM_PERCENT) {
@@ -126,40 +128,44 @@ pub(super) fn decide(facts: &Facts) -> Option<Action> {
     }
 
     let mut oldest = database.oldest;
-    let mut from = oldest;
-    if let Some(last) = facts.last {
+    let mut range_start = oldest;
+    if let Some(last) = inputs.last {
         // The reading may predate the scheduler's last compaction.
         oldest = oldest.max(last.revision);
-        from = oldest;
-        let left = last.lowest_in_use.unwrap_or(database.in_use);
-        if left >= database.share(COMPACT_FROM_PERCENT - WORTHWHILE_PERCENT) {
-            let half_of_the_rest = database.quota.saturating_sub(left) / 2;
-            let growth = half_of_the_rest.max(database.share(WORTHWHILE_PERCENT));
-            if database.in_use < left + growth {
+        range_start = oldest;
+        let in_use_after_compaction = last.lowest_in_use.unwrap_or(database.in_use);
+        if in_use_after_compaction
+            >= database.share(COMPACT_FROM_PERCENT - WORTHWHILE_PERCENT)
+        {
+            let half_of_free_space =
+                database.quota.saturating_sub(in_use_after_compaction) / 2;
+            let required_growth =
+                half_of_free_space.max(database.share(WORTHWHILE_PERCENT));
+            if database.in_use < in_use_after_compaction + required_growth {
                 return None;
             }
-            from = from.max(last.next_from);
+            range_start = range_start.max(last.next_from);
         }
     }
-    let half = from.midpoint(database.newest).min(database.newest);
-    if half <= oldest {
+    let midpoint_revision = range_start.midpoint(database.newest).min(database.newest);
+    if midpoint_revision <= oldest {
         return None;
     }
 
-    let unprotected = database
+    let last_unprotected = database
         .newest_aged
         .min(database.recorded.unwrap_or(i64::MAX));
     let older_half = Action::Compact {
-        revision: half,
+        revision: midpoint_revision,
         next_from: database.newest,
     };
-    if half <= unprotected {
+    if midpoint_revision <= last_unprotected {
         return Some(older_half);
     }
-    if unprotected - oldest > (half - oldest) / 4 {
+    if last_unprotected - oldest > (midpoint_revision - oldest) / 4 {
         return Some(Action::Compact {
-            revision: unprotected,
-            next_from: unprotected,
+            revision: last_unprotected,
+            next_from: last_unprotected,
         });
     }
     database.is_about_to_fill().then_some(older_half)

@@ -25,7 +25,7 @@ fn vary<T: Copy, V: Copy>(items: &mut Vec<T>, values: &[V], set: fn(&mut T, V)) 
     *items = varied;
 }
 
-/// Returns the facts for a `pod replace` without flags, of a serving voter, when there is no spare
+/// Returns the inputs for a `pod replace` without flags, of a serving voter, when there is no spare
 /// agent.
 fn default_facts(voters: usize) -> Facts {
     Facts {
@@ -52,79 +52,94 @@ fn all_facts() -> Vec<Facts> {
     use NewPlace::*;
     use OtherAgent::*;
     const BOTH: &[bool] = &[false, true];
-    let own = [
+    let own_agent_states = [
         OwnAgent::Volume,
         OwnAgent::OtherVolume,
         OwnAgent::NoOffer,
         OwnAgent::Refused,
     ];
 
-    let mut all = vec![default_facts(1), default_facts(3), default_facts(5)];
-    vary(&mut all, &[Any, InPlace, Elsewhere], |facts, value| {
-        facts.request.how.place = value
+    let mut combinations = vec![default_facts(1), default_facts(3), default_facts(5)];
+    vary(
+        &mut combinations,
+        &[Any, InPlace, Elsewhere],
+        |inputs, value| inputs.request.how.place = value,
+    );
+    vary(&mut combinations, BOTH, |inputs, value| {
+        inputs.request.how.force = value
     });
-    vary(&mut all, BOTH, |facts, value| {
-        facts.request.how.force = value
-    });
-    vary(&mut all, BOTH, |facts, value| {
-        facts.request.is_by_operator = value
-    });
-    vary(&mut all, &[Serving, Uncertain, Down], |facts, value| {
-        facts.request.health = value
-    });
-    vary(&mut all, BOTH, |facts, value| {
-        facts.request.is_host_excluded = value
-    });
-    vary(&mut all, BOTH, |facts, value| {
-        facts.request.is_voter = value
+    vary(&mut combinations, BOTH, |inputs, value| {
+        inputs.request.is_by_operator = value
     });
     vary(
-        &mut all,
-        &[Unavailable, BeingVacated, Allowed, Offered],
-        |facts, value| facts.other_agent = value,
+        &mut combinations,
+        &[Serving, Uncertain, Down],
+        |inputs, value| inputs.request.health = value,
     );
-    vary(&mut all, &own, |facts, value| facts.own_agent = value);
-    vary(&mut all, BOTH, |facts, value| facts.is_host_away = value);
-    vary(&mut all, BOTH, |facts, value| facts.can_vacate = value);
-    vary(&mut all, BOTH, |facts, value| facts.refusal_may_end = value);
-    vary(&mut all, &SECONDS, |facts, value| {
-        facts.searched = value.map(Duration::from_secs)
+    vary(&mut combinations, BOTH, |inputs, value| {
+        inputs.request.is_host_excluded = value
     });
-    all
+    vary(&mut combinations, BOTH, |inputs, value| {
+        inputs.request.is_voter = value
+    });
+    vary(
+        &mut combinations,
+        &[Unavailable, BeingVacated, Allowed, Offered],
+        |inputs, value| inputs.other_agent = value,
+    );
+    vary(&mut combinations, &own_agent_states, |inputs, value| {
+        inputs.own_agent = value
+    });
+    vary(&mut combinations, BOTH, |inputs, value| {
+        inputs.is_host_away = value
+    });
+    vary(&mut combinations, BOTH, |inputs, value| {
+        inputs.can_vacate = value
+    });
+    vary(&mut combinations, BOTH, |inputs, value| {
+        inputs.refusal_may_end = value
+    });
+    vary(&mut combinations, &SECONDS, |inputs, value| {
+        inputs.searched = value.map(Duration::from_secs)
+    });
+    combinations
 }
 
 /// Returns the first guarantee of the manual that `choice` violates, if any. The rules are written
 /// without the helpers of the code under test.
-fn broken_rule(facts: Facts, choice: Choice) -> Option<&'static str> {
-    let Request { how, health, .. } = facts.request;
+fn broken_rule(inputs: Facts, choice: Choice) -> Option<&'static str> {
+    let Request { how, health, .. } = inputs.request;
     let strategy = match choice {
         Choice::Use(strategy) => Some(strategy),
         Choice::Wait(_) | Choice::Refuse(_) => None,
     };
-    let is_sole = facts.request.is_voter && facts.request.voters == 1;
+    let is_sole_voter = inputs.request.is_voter && inputs.request.voters == 1;
     let joins_first = strategy == Some(Strategy::JoinFirst);
     let leaves_first = strategy.is_some() && !joins_first;
     let stays_on_host =
         matches!(strategy, Some(Strategy::InPlace | Strategy::OtherVolume));
     let moves = strategy.is_some() && !stays_on_host;
     let has_offer =
-        how.place != NewPlace::InPlace && facts.other_agent == OtherAgent::Offered;
+        how.place != NewPlace::InPlace && inputs.other_agent == OtherAgent::Offered;
     let is_allowed =
-        how.place != NewPlace::InPlace && facts.other_agent == OtherAgent::Allowed;
-    let searched = facts.searched.unwrap_or_default();
+        how.place != NewPlace::InPlace && inputs.other_agent == OtherAgent::Allowed;
+    let searched = inputs.searched.unwrap_or_default();
     let is_serving = health == Health::Serving;
-    let wants_move = facts.request.is_by_operator
-        && facts.request.is_host_excluded
+    let must_leave_host = inputs.request.is_by_operator
+        && inputs.request.is_host_excluded
         && is_serving
         && how.place == NewPlace::Any;
-    let volume_will_do = facts.own_agent == OwnAgent::Volume
-        && facts.can_vacate
+    let can_reuse_volume = inputs.own_agent == OwnAgent::Volume
+        && inputs.can_vacate
         && how.place != NewPlace::Elsewhere
         && health != Health::Uncertain
-        && !is_sole
-        && !wants_move;
+        && !is_sole_voter
+        && !must_leave_host;
     let rules = [
-        (is_sole && leaves_first, "the only voter never leaves first"),
+        (
+            is_sole_voter && leaves_first,
+            "the only voter never leaves first",
+        ),
         (
             how.place == NewPlace::InPlace && moves,
             "--in-place keeps the agent",
@@ -146,12 +161,12 @@ fn broken_rule(facts: Facts, choice: Choice) -> Option<&'static str> {
             "a serving member stays until its successor has joined",
         ),
         (
-            joins_first && !is_sole && (how.force || !is_serving),
+            joins_first && !is_sole_voter && (how.force || !is_serving),
             "a member that is down or forced leaves first",
         ),
         (
             health == Health::Down
-                && !is_sole
+                && !is_sole_voter
                 && (has_offer || is_allowed)
                 && strategy != Some(Strategy::Evict),
             "a member that is down waits for no offer",
@@ -161,23 +176,23 @@ fn broken_rule(facts: Facts, choice: Choice) -> Option<&'static str> {
             "other agents get a minute",
         ),
         (
-            stays_on_host && wants_move,
+            stays_on_host && must_leave_host,
             "an operator's serving member is not rebuilt on an excluded host",
         ),
         (
-            choice == Choice::Refuse(Refusal::ExcludedHost) && !wants_move,
+            choice == Choice::Refuse(Refusal::ExcludedHost) && !must_leave_host,
             "the constraint stops no update or repair",
         ),
         (
-            strategy == Some(Strategy::InPlace) && facts.own_agent != OwnAgent::Volume,
+            strategy == Some(Strategy::InPlace) && inputs.own_agent != OwnAgent::Volume,
             "only a suitable volume is reused",
         ),
         (
-            stays_on_host && health == Health::Down && !facts.can_vacate,
+            stays_on_host && health == Health::Down && !inputs.can_vacate,
             "a host that is lost gets no member",
         ),
         (
-            volume_will_do && searched >= SEARCH_TIMEOUT && strategy.is_none(),
+            can_reuse_volume && searched >= SEARCH_TIMEOUT && strategy.is_none(),
             "a replacement ends without a spare agent",
         ),
         (
@@ -192,17 +207,17 @@ fn broken_rule(facts: Facts, choice: Choice) -> Option<&'static str> {
 
 #[test]
 fn every_combination_of_facts_keeps_the_rules() {
-    for facts in all_facts() {
-        let choice = choose(facts);
+    for inputs in all_facts() {
+        let choice = choose(inputs);
         assert_eq!(
-            broken_rule(facts, choice),
+            broken_rule(inputs, choice),
             None,
-            "{choice:?} for {facts:#?}"
+            "{choice:?} for {inputs:#?}"
         );
-        if facts.request.voters == 5 {
-            let mut of_three = facts;
+        if inputs.request.voters == 5 {
+            let mut of_three = inputs;
             of_three.request.voters = 3;
-            assert_eq!(choose(of_three), choice, "{facts:#?}");
+            assert_eq!(choose(of_three), choice, "{inputs:#?}");
         }
     }
 }
@@ -211,14 +226,18 @@ fn every_combination_of_facts_keeps_the_rules() {
 /// not use.
 #[test]
 fn an_accepted_request_gets_the_same_choice_from_the_planner() {
-    for facts in all_facts()
+    for inputs in all_facts()
         .into_iter()
-        .filter(|facts| facts.searched.is_none())
+        .filter(|inputs| inputs.searched.is_none())
     {
-        let previewed = choose(facts);
+        let previewed = choose(inputs);
         if !matches!(previewed, Choice::Refuse(_)) {
             let searched = Some(Duration::ZERO);
-            assert_eq!(choose(Facts { searched, ..facts }), previewed, "{facts:#?}");
+            assert_eq!(
+                choose(Facts { searched, ..inputs }),
+                previewed,
+                "{inputs:#?}"
+            );
         }
     }
 }
@@ -230,74 +249,77 @@ fn each_choice_has_an_example() {
     let examples: [(Change, Choice); 14] = [
         (|_| {}, Use(Strategy::InPlace)),
         (
-            |facts| facts.other_agent = OtherAgent::Offered,
+            |inputs| inputs.other_agent = OtherAgent::Offered,
             Use(Strategy::JoinFirst),
         ),
         (
-            |facts| facts.own_agent = OwnAgent::OtherVolume,
+            |inputs| inputs.own_agent = OwnAgent::OtherVolume,
             Use(Strategy::OtherVolume),
         ),
         (
-            |facts| {
-                facts.other_agent = OtherAgent::Offered;
-                facts.request.how.force = true;
+            |inputs| {
+                inputs.other_agent = OtherAgent::Offered;
+                inputs.request.how.force = true;
             },
             Use(Strategy::Evict),
         ),
         (
-            |facts| {
-                facts.other_agent = OtherAgent::BeingVacated;
-                facts.request.health = Health::Down;
-                facts.is_host_away = true;
+            |inputs| {
+                inputs.other_agent = OtherAgent::BeingVacated;
+                inputs.request.health = Health::Down;
+                inputs.is_host_away = true;
             },
             Use(Strategy::TakeOverAgent),
         ),
         (
-            |facts| facts.request.health = Health::Uncertain,
+            |inputs| inputs.request.health = Health::Uncertain,
             Choice::Wait(Wait::Health),
         ),
         (
-            |facts| facts.other_agent = OtherAgent::Allowed,
+            |inputs| inputs.other_agent = OtherAgent::Allowed,
             Choice::Wait(Wait::Offers(SEARCH_TIMEOUT)),
         ),
         (
-            |facts| facts.own_agent = OwnAgent::NoOffer,
+            |inputs| inputs.own_agent = OwnAgent::NoOffer,
             Choice::Wait(Wait::Offers(2 * SEARCH_TIMEOUT)),
         ),
         (
-            |facts| {
-                facts.own_agent = OwnAgent::Refused;
-                facts.refusal_may_end = true;
+            |inputs| {
+                inputs.own_agent = OwnAgent::Refused;
+                inputs.refusal_may_end = true;
             },
             Choice::Wait(Wait::Offers(PORT_TIMEOUT)),
         ),
         (
-            |facts| {
-                facts.request.health = Health::Down;
-                facts.can_vacate = false;
+            |inputs| {
+                inputs.request.health = Health::Down;
+                inputs.can_vacate = false;
             },
             Choice::Wait(Wait::Agent),
         ),
-        (|facts| facts.request.voters = 1, Refuse(Refusal::SoleVoter)),
         (
-            |facts| facts.request.how.place = NewPlace::Elsewhere,
+            |inputs| inputs.request.voters = 1,
+            Refuse(Refusal::SoleVoter),
+        ),
+        (
+            |inputs| inputs.request.how.place = NewPlace::Elsewhere,
             Refuse(Refusal::NoOtherAgent),
         ),
         (
-            |facts| facts.request.is_host_excluded = true,
+            |inputs| inputs.request.is_host_excluded = true,
             Refuse(Refusal::ExcludedHost),
         ),
         (
-            |facts| {
-                facts.own_agent = OwnAgent::Refused;
-                facts.searched = Some(SEARCH_TIMEOUT);
+            |inputs| {
+                inputs.own_agent = OwnAgent::Refused;
+                inputs.searched = Some(SEARCH_TIMEOUT);
             },
             Refuse(Refusal::NoCapacity),
         ),
     ];
     for (change, expected) in examples {
-        let mut facts = default_facts(3);
-        change(&mut facts);
-        assert_eq!(choose(facts), expected, "{facts:#?}");
+        let mut inputs = default_facts(3);
+        change(&mut inputs);
+        assert_eq!(choose(inputs), expected, "{inputs:#?}");
     }
 }

@@ -2,7 +2,7 @@ use super::*;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Returns the default facts after applying `change`. By default, a slow writer has filled three
+/// Returns the default inputs after applying `change`. By default, a slow writer has filled three
 /// quarters of a 1,000-byte quota with the revisions from 1,000 to 3,000.
 fn facts(change: impl FnOnce(&mut Facts, &mut Database)) -> Facts {
     let mut database = Database {
@@ -15,7 +15,7 @@ fn facts(change: impl FnOnce(&mut Facts, &mut Database)) -> Facts {
         recorded: None,
         is_restoring_prefix: false,
     };
-    let mut facts = Facts {
+    let mut inputs = Facts {
         is_enabled: true,
         is_busy: false,
         alarm: None,
@@ -25,9 +25,9 @@ fn facts(change: impl FnOnce(&mut Facts, &mut Database)) -> Facts {
         database: None,
         last: None,
     };
-    change(&mut facts, &mut database);
-    facts.database = Some(database);
-    facts
+    change(&mut inputs, &mut database);
+    inputs.database = Some(database);
+    inputs
 }
 
 #[track_caller]
@@ -95,7 +95,7 @@ fn a_prefix_restore_is_awaited_even_if_writes_would_stop() {
 
 #[test]
 fn what_has_freed_little_is_repeated_only_with_new_history() {
-    for (left, in_use, expected) in [
+    for (in_use_after_compaction, in_use, expected) in [
         (Some(699), 750, Some(2000)),
         (Some(700), 849, None),
         (Some(700), 850, Some(2500)),
@@ -103,13 +103,13 @@ fn what_has_freed_little_is_repeated_only_with_new_history() {
         (Some(940), 990, Some(2500)),
         (None, 990, None),
     ] {
-        let change = |facts: &mut Facts, database: &mut Database| {
+        let change = |inputs: &mut Facts, database: &mut Database| {
             database.in_use = in_use;
-            facts.last = Some(Compaction {
+            inputs.last = Some(Compaction {
                 revision: 1000,
                 next_from: 2000,
                 is_done: true,
-                lowest_in_use: left,
+                lowest_in_use: in_use_after_compaction,
             });
         };
         check(change, expected);
@@ -119,26 +119,26 @@ fn what_has_freed_little_is_repeated_only_with_new_history() {
 #[test]
 fn at_nospace_space_is_freed_once_and_again_only_if_that_can_help() {
     let frees = |fits_quota, failed_round| {
-        let facts = facts(|facts, database| {
-            facts.alarm = Some(Alarm {
+        let inputs = facts(|inputs, database| {
+            inputs.alarm = Some(Alarm {
                 has_unsafe_version: false,
                 fits_quota,
                 failed_round,
             });
-            // These facts prevent a compaction, but must not prevent freeing space at NOSPACE.
-            facts.has_auto_compaction = true;
-            facts.client_compacted_ago = Some(MINUTE);
+            // These inputs prevent a compaction, but must not prevent freeing space at NOSPACE.
+            inputs.has_auto_compaction = true;
+            inputs.client_compacted_ago = Some(MINUTE);
             (database.is_restoring_prefix, database.recorded) = (true, Some(0));
         });
         let is_enabled = false;
         assert_eq!(
             decide(&Facts {
                 is_enabled,
-                ..facts
+                ..inputs
             }),
             None
         );
-        decide(&facts) == Some(Action::FreeSpace)
+        decide(&inputs) == Some(Action::FreeSpace)
     };
     assert!(frees(false, None));
     assert!(!frees(true, None));
