@@ -51,15 +51,15 @@ pub trait CycleRuntime {
 ///
 /// Returns the error of the step that aborted the iteration.
 pub async fn run_cycle<S: CycleRuntime>(
-    shell: &mut S,
+    runtime: &mut S,
     turn: &Turn,
 ) -> Result<(), S::Stop> {
-    let decision = plan(shell.model(), turn);
-    shell.store(&decision).await?;
-    shell.acknowledge()?;
-    let effects = shell.model().absorb(decision, turn.now);
+    let decision = plan(runtime.model(), turn);
+    runtime.store(&decision).await?;
+    runtime.acknowledge()?;
+    let effects = runtime.model().absorb(decision, turn.now);
     for (id, effect) in effects {
-        shell.issue(id, effect)?;
+        runtime.issue(id, effect)?;
     }
     Ok(())
 }

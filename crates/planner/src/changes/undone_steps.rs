@@ -79,10 +79,11 @@ fn not_defragmented(state: &PersistedState) -> Vec<String> {
     sentences
 }
 
+/// Returns the steps of `plan` that count as complete although their work was not done.
 pub(crate) fn steps(model: &Assessment<'_>, plan: PlanName) -> Vec<Undone> {
-    let wanted = (0..model.target.members).map(SlotName::of);
-    let known = model.state.slots().names();
-    let pods: BTreeSet<SlotName> = wanted.chain(known).collect();
+    let target_pods = (0..model.target.members).map(SlotName::of);
+    let pods_with_slot = model.state.slots().names();
+    let pods: BTreeSet<SlotName> = target_pods.chain(pods_with_slot).collect();
     let undone = pods
         .into_iter()
         .filter_map(|pod| undone_step(model, plan, pod));
@@ -115,8 +116,8 @@ fn undone_step(
         }
         PlanName::RollingRestart => {
             let runs_since = slot.and_then(|slot| Some(slot.running()?.issued));
-            let asked = state.rolling_restart().map(|it| it.since);
-            runs_since.is_some() && runs_since < asked
+            let requested_at = state.rolling_restart().map(|it| it.since);
+            runs_since.is_some() && runs_since < requested_at
         }
         _ => false,
     };

@@ -18,9 +18,9 @@ fn address(slot: &Slot) -> Option<String> {
         return None;
     }
     let placement = slot.placement()?;
-    let is_of_host = !matches!(placement.network, Some(Network::Virtual(_)));
+    let is_on_host_network = !matches!(placement.network, Some(Network::Virtual(_)));
     // The address is empty if the member was found on an unreachable agent.
-    (is_of_host && !placement.address.is_empty())
+    (is_on_host_network && !placement.address.is_empty())
         .then(|| format!("{}:{}", placement.address, placement.needs.client_port))
 }
 
@@ -30,7 +30,7 @@ fn known_to_clients(state: &PersistedState) -> BTreeSet<String> {
     let current: BTreeSet<String> = state.slots().values().filter_map(address).collect();
     match &current & state.client_addresses() {
         none if none.is_empty() => current,
-        left => left,
+        still_valid => still_valid,
     }
 }
 

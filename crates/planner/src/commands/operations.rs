@@ -205,7 +205,7 @@ fn interruption(
         (Goal::Drain(host), Goal::Pod(pod, PodGoal::Keep(_)))
             if agents::pods_on(state, host)
                 .iter()
-                .any(|there| there.current() == *pod) =>
+                .any(|pod_on_host| pod_on_host.current() == *pod) =>
         {
             let cause = format!(
                 "the move of {pod} was cancelled by {by}. Its member stays on {host}"
@@ -300,12 +300,12 @@ pub fn finish_job(model: &mut Model, id: OperationId, result: Result<(), String>
     model.state.operations_mut().finish(id, result, now);
 }
 
-/// Records the result of a prefix restore. `ended` identifies that restore by its start time in
-/// milliseconds. It is `None` if the scheduler cannot tell which restore has ended, and the result
-/// then applies to every running prefix restore.
+/// Records the result of a prefix restore. `restore_began_at_ms` identifies that restore. It is
+/// `None` if the scheduler cannot tell which restore has ended, and the result then
+/// applies to every running prefix restore.
 pub fn finish_prefix_restore(
     model: &mut Model,
-    ended: Option<u64>,
+    restore_began_at_ms: Option<u64>,
     result: &OperationResult,
 ) {
     let now = model.clock;
@@ -313,7 +313,10 @@ pub fn finish_prefix_restore(
         let Goal::PrefixRestore { begun_at_ms } = operation.goal else {
             continue;
         };
-        match begun_at_ms.zip(ended).map(|(own, ended)| own.cmp(&ended)) {
+        match begun_at_ms
+            .zip(restore_began_at_ms)
+            .map(|(own, ended)| own.cmp(&ended))
+        {
             None | Some(Ordering::Equal) => operation.finish(result.clone(), now),
             // This operation's restore is older than the one that has ended. Only one runs at a
             // time, so it has ended too, and its result was lost in a scheduler restart.
@@ -344,13 +347,13 @@ pub enum StartedWith {
 /// that no operator has announced.
 pub fn record_start(
     state: &mut PersistedState,
-    started: StartedWith,
+    options_change: StartedWith,
     source: &str,
     now: Timestamp,
 ) {
     let operations = state.operations_mut();
     for operation in operations.running_mut() {
-        let cause = match (&operation.goal, &started) {
+        let cause = match (&operation.goal, &options_change) {
             (Goal::Job, _) => "a restart of the scheduler has interrupted it".to_owned(),
             (Goal::AnnouncedUpdate(_), StartedWith::Refusals(reasons)) => {
                 format!(
@@ -370,7 +373,7 @@ pub fn record_start(
         };
         operation.finish(OperationResult::Failed(cause), now);
     }
-    let StartedWith::Update(update) = started else {
+    let StartedWith::Update(update) = options_change else {
         return;
     };
     let announced = operations.running().filter(|operation| {

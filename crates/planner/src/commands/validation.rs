@@ -211,35 +211,35 @@ pub fn refused_pod_commands(model: &Model, pod: SlotName) -> BTreeMap<String, St
 /// for the operator.
 fn validate_with_procedure(
     model: &Assessment<'_>,
-    asked: &Command,
+    requested: &Command,
     by: &str,
 ) -> Result<Option<String>, CommandRefusal> {
     use CommandRefusal as R;
-    match asked {
+    match requested {
         Command::RestartPod { pod } | Command::ForceRestartPod { pod } => {
-            let is_forced = matches!(asked, Command::ForceRestartPod { .. });
+            let is_forced = matches!(requested, Command::ForceRestartPod { .. });
             restart::validate(model, *pod, is_forced).map_err(|error| match error {
                 restart::RestartError::WouldLoseQuorum(cost) => R::Restart(*pod, cost),
                 error => R::CannotRestart(*pod, error),
             })?;
         }
-        &Command::ReplacePod { pod, how } => {
-            replacement::validate(model, pod, how, ReplaceCause::Operator)
+        &Command::ReplacePod { pod, how: options } => {
+            replacement::validate(model, pod, options, ReplaceCause::Operator)
                 .map_err(|why| R::Replace(pod, why))?;
-            return Ok(Some(preview_replacement(model, pod, how, None)));
+            return Ok(Some(preview_replacement(model, pod, options, None)));
         }
         &Command::ReplacePodOn {
             pod,
             ref host,
             force,
         } => {
-            let how = replacement::destination::validate(model, pod, host, force)
+            let options = replacement::destination::validate(model, pod, host, force)
                 .map_err(|why| R::Replace(pod, why))?;
-            return Ok(Some(preview_replacement(model, pod, how, Some(host))));
+            return Ok(Some(preview_replacement(model, pod, options, Some(host))));
         }
         Command::CancelReplace { pod } => {
-            let judged = replacement::validate_cancel(model, *pod);
-            judged.map_err(|why| R::CancelReplace(*pod, why))?;
+            let validation = replacement::validate_cancel(model, *pod);
+            validation.map_err(|why| R::CancelReplace(*pod, why))?;
         }
         Command::AgentGone { host } => {
             let pods = agents::validate_agent_gone(model, host)?;
@@ -355,10 +355,10 @@ fn hosts_to_save(model: &Model, pod: SlotName) -> Result<String, SaveError> {
 fn preview_replacement(
     model: &Assessment<'_>,
     pod: SlotName,
-    how: ReplaceOptions,
+    options: ReplaceOptions,
     host: Option<&Hostname>,
 ) -> String {
-    let preview = replacement::preview(model, pod, how, host);
+    let preview = replacement::preview(model, pod, options, host);
     let addresses = client_impact::of_move(&model.state, preview.may_move.then_some(pod));
     let mut text =
         preview.text + &addresses + &client_impact::of_stop(model, [pod].into_iter());
@@ -391,7 +391,7 @@ fn describe_gone_host(pods: &[SlotName]) -> String {
 
 /// Returns the text that tells the operator what draining an agent does to each of its pods.
 fn describe_drain(model: &Assessment<'_>, pods: &[(SlotName, DrainOutcome)]) -> String {
-    let pods = pods.iter().map(|(pod, drained)| match drained {
+    let pods = pods.iter().map(|(pod, outcome)| match outcome {
         DrainOutcome::Moves if replacement::is_restarting(model, *pod) => {
  format!("{pod} finishes its restart, and then moves to another agent, if one has capacity.")
 }

@@ -32,9 +32,9 @@ pub(super) fn all(model: &Model) -> Vec<KnownCopy> {
         }
         copies.extend(set_aside_in_slot(model, slot));
     }
-    for (pod, row) in idle::volumes(state) {
-        if state.compared_slot_with(row.id()).is_none() {
-            copies.extend(on_idle_volume(model, pod, row));
+    for (pod, idle_volume) in idle::volumes(state) {
+        if state.compared_slot_with(idle_volume.id()).is_none() {
+            copies.extend(on_idle_volume(model, pod, idle_volume));
         }
     }
     let backups = backups(model, &copies);
@@ -119,7 +119,7 @@ fn of_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
     }
     let ids = state.ids_of(pod)?;
     let location = Location::InPlace(volume(pod, slot.placement()?, false));
-    let is_away = model
+    let is_unreachable = model
         .task(pod)
         .is_none_or(|task| task.state.is_out_of_reach());
     let position = last_entry(model, pod);
@@ -129,7 +129,7 @@ fn of_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
         _ if links::is_data_deleted(model, pod) => return None,
         _ if slot.notes().host_gone => Access::Gone,
         Some(fault) => Access::Unreadable(fault.as_str().to_owned()),
-        None if is_away => Access::Unreachable,
+        None if is_unreachable => Access::Unreachable,
         // An initial member has no WAL, and thus no data, if its host moved before it had contacted
         // the other members.
         None if has_no_wal(model, pod) => return None,
@@ -156,12 +156,14 @@ fn of_adopted_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
     let answer = model.readings(pod);
     let member = reported.or(answer.map(|answer| answer.member_id()));
 
-    let is_away = answer.is_none() && quorum_loss::is_host_away(model, pod);
+    let is_unreachable = answer.is_none() && quorum_loss::is_host_away(model, pod);
     let access = match model.state.volume_fault(pod) {
         Some(VolumeFault::Missing) => return None,
-        _ if slot.notes().host_gone && (is_away || member.is_none()) => Access::Gone,
+        _ if slot.notes().host_gone && (is_unreachable || member.is_none()) => {
+            Access::Gone
+        }
         Some(fault) => Access::Unreadable(fault.as_str().to_owned()),
-        None if is_away => Access::Unreachable,
+        None if is_unreachable => Access::Unreachable,
         None if member.is_some() || runs_etcd(model, slot) => Access::Readable,
         None => unread(model, model.state.adopted().unwrap_or_default()),
     };
@@ -197,16 +199,16 @@ fn unread(model: &Model, wanted_since: Timestamp) -> Access {
 /// Returns the former members' data that is set aside on a slot's volume. Returns nothing if a
 /// reader has listed the idle volume, since `on_idle_volume` covers that case.
 fn set_aside_in_slot(model: &Model, slot: &Slot) -> Vec<KnownCopy> {
-    let is_read = |row: &&state::Volume| {
+    let is_read = |persisted_volume: &&state::Volume| {
         idle::is_idle(slot)
             && !slot.is_being_compared()
-            && model.inventory.has_read(row.id())
+            && model.inventory.has_read(persisted_volume.id())
     };
-    let Some(row) = slot.volume().filter(|row| !is_read(row)) else {
+    let Some(persisted_volume) = slot.volume().filter(|volume| !is_read(volume)) else {
         return Vec::new();
     };
-    let volume = volume(slot.name(), row.placement(), false);
-    let reported = row.contents().reported();
+    let volume = volume(slot.name(), persisted_volume.placement(), false);
+    let reported = persisted_volume.contents().reported();
     reported
         .map(|kept| set_aside(volume.clone(), access_in_slot(model, slot), &kept))
         .collect()
@@ -228,21 +230,29 @@ fn access_in_slot(model: &Model, slot: &Slot) -> Access {
     }
 }
 
-fn on_idle_volume(model: &Model, pod: SlotName, row: &state::Volume) -> Vec<KnownCopy> {
-    let volume = volume(pod, row.placement(), row.departure().is_some());
+fn on_idle_volume(
+    model: &Model,
+    pod: SlotName,
+    persisted_volume: &state::Volume,
+) -> Vec<KnownCopy> {
+    let volume = volume(
+        pod,
+        persisted_volume.placement(),
+        persisted_volume.departure().is_some(),
+    );
     let reader = model.inventory.readers.get(&volume.reservation);
-    let access = idle_access(model, row.placement(), reader);
+    let access = idle_access(model, persisted_volume.placement(), reader);
     let Some(reader) = reader.filter(|reader| reader.has_listed) else {
         let label = label_on(model, &volume.reservation);
         let copy = unidentified_copy(Location::InPlace(volume), access);
         return vec![with_cluster_info(copy, label)];
     };
 
-    let reported = row.contents().reported();
+    let reported = persisted_volume.contents().reported();
     let mut copies: Vec<KnownCopy> = reported
         .map(|kept| set_aside(volume.clone(), access.clone(), &kept))
         .collect();
-    if let Some(holds) = row.placement().notes.holds {
+    if let Some(holds) = persisted_volume.placement().notes.holds {
         // An export sets the live data directory aside. Keep the time of that data's last start,
         // which the ranking of clusters needs.
         for copy in &mut copies {
@@ -309,7 +319,7 @@ fn idle_access(model: &Model, placement: &Placement, reader: Option<&Reader>) ->
 }
 
 fn backups(model: &Model, on_volumes: &[KnownCopy]) -> Vec<KnownCopy> {
-    let StoredBackups::Listed(all) = &model.inventory.backups else {
+    let StoredBackups::Listed(stored_backups) = &model.inventory.backups else {
         return Vec::new();
     };
     let is_ours = |stored: &&StoredBackup| {
@@ -317,7 +327,7 @@ fn backups(model: &Model, on_volumes: &[KnownCopy]) -> Vec<KnownCopy> {
         cluster == model.state.known_cluster()
             || on_volumes.iter().any(|copy| copy.cluster == cluster)
     };
-    let own: Vec<&String> = all
+    let own_installations: Vec<&String> = stored_backups
         .iter()
         .filter(is_ours)
         .flat_map(|stored| &stored.installation)
@@ -325,12 +335,12 @@ fn backups(model: &Model, on_volumes: &[KnownCopy]) -> Vec<KnownCopy> {
     // Leave out the backups of other installations. Their clusters never replaced the data on these
     // volumes, so they must not rank as newer.
     let is_foreign = |stored: &StoredBackup| {
-        stored
-            .installation
-            .as_ref()
-            .is_some_and(|installation| !own.is_empty() && !own.contains(&installation))
+        stored.installation.as_ref().is_some_and(|installation| {
+            !own_installations.is_empty() && !own_installations.contains(&installation)
+        })
     };
-    all.iter()
+    stored_backups
+        .iter()
         .filter(|stored| !is_foreign(stored))
         .map(|stored| {
             let error = stored.read_error.clone();

@@ -157,12 +157,12 @@ impl Ranking {
             let rank_index = history
                 .iter()
                 .rposition(|known| Some(*known) == copy.cluster);
-            let of_cluster = recency.entry(copy.cluster).or_insert(Recency {
+            let cluster_recency = recency.entry(copy.cluster).or_insert(Recency {
                 in_history: rank_index.map_or(0, |rank_index| rank_index + 1),
                 is_unreplaced: !is_replaced(&copies, copy.cluster),
                 used_at_ms: None,
             });
-            of_cluster.used_at_ms = of_cluster.used_at_ms.max(copy.used_at_ms);
+            cluster_recency.used_at_ms = cluster_recency.used_at_ms.max(copy.used_at_ms);
         }
 
         let (backups, mut sorted): (Vec<_>, Vec<_>) =

@@ -51,16 +51,16 @@ pub(crate) fn validate(model: &mut Model, pod: SlotName, probe: &mut Probe) {
             answer.member_id, answer.cluster_id
         )
     });
-    let before = model
+    let previous_answer = model
         .seen(pod)
         .last_probe()
-        .and_then(|before| before.answer.as_ref().ok());
+        .and_then(|previous| previous.answer.as_ref().ok());
     let has_new_list = probe.answer.as_ref().is_ok_and(|answer| {
-        before.is_none_or(|before| !have_same_members(before, answer))
+        previous_answer.is_none_or(|previous| !have_same_members(previous, answer))
     });
-    if let Some(evidence) = model.history_mut(pod) {
-        evidence.other_cluster_answers = error.is_some();
-        evidence.has_new_list = has_new_list;
+    if let Some(history) = model.history_mut(pod) {
+        history.other_cluster_answers = error.is_some();
+        history.has_new_list = has_new_list;
     }
     if let Some(error) = error {
         probe.answer = Err(error.into());

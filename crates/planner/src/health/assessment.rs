@@ -42,11 +42,11 @@ fn health(model: &Model, pod: SlotName, slot: &Slot) -> MemberHealth {
         && !model.is_unreachable(pod)
         && (model.history(pod).stopping_since.is_some_and(is_late)
             || planned::is_stop_overdue(model, pod));
-    let has_lasted = status.has_failed_for(member_status::DOWN_AFTER, model.clock)
+    let has_lasting_fault = status.has_failed_for(member_status::DOWN_AFTER, model.clock)
         || status.is_fault() && slot.is_to_be_replaced() && has_waited(model, pod);
     // A member in a planned restart does not count as down while it has no task. Otherwise a
     // replacement would remove it between its two tasks, before its successor has joined.
-    let is_out = is_unreachable
+    let is_clearly_down = is_unreachable
         || !slot.runs() && !planned::is_restarting(slot, status)
         || !slot.membership().has_vote()
         || status.symptom() == Some(Symptom::Corrupt);
@@ -58,7 +58,8 @@ fn health(model: &Model, pod: SlotName, slot: &Slot) -> MemberHealth {
         is_down: ignores_kill
             || slot.is_stop_requested() && is_unreachable
             || !status.is_serving()
-                && (is_out || has_lasted && !awaits_quorum(model, pod) && !is_unprobed),
+                && (is_clearly_down
+                    || has_lasting_fault && !awaits_quorum(model, pod) && !is_unprobed),
         ignores_kill,
     }
 }

@@ -20,15 +20,15 @@ fn readings(model: &Model, pod: SlotName) -> Option<(Timestamp, Timestamp)> {
     ))
 }
 
-/// Whether `moment` is further in the future than the maximum clock skew, according to the clock of
+/// Whether `time` is further in the future than the maximum clock skew, according to the clock of
 /// the pod's host.
 pub(crate) fn is_in_future_on_host(
     model: &Model,
     pod: SlotName,
-    moment: Timestamp,
+    time: Timestamp,
 ) -> bool {
     readings(model, pod)
-        .is_some_and(|(host_time, _)| moment.since(host_time) > MAX_CLOCK_SKEW)
+        .is_some_and(|(host_time, _)| time.since(host_time) > MAX_CLOCK_SKEW)
 }
 
 /// Returns the skew between the scheduler's clock and that of the pod's host, or `None` if it is

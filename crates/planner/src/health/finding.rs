@@ -53,6 +53,7 @@ use crate::model::member_status::Symptom;
 /// down.
 pub(super) const RETURN_GRACE: Duration = Duration::from_secs(10);
 
+/// Applies the two decision tables of the module documentation to one member's witnesses.
 pub(super) fn derive(table: &WitnessTable) -> Finding {
     let mut finding = Finding {
         reason: reason(table),

@@ -40,15 +40,19 @@ pub(crate) fn record_probe(model: &mut Model, pod: SlotName, probe: Probe) {
     track_since(&mut seen.probes.answering_since, answer.is_some(), at);
     track_since(&mut seen.probes.silent_since, answer.is_none(), at);
     if let Some(in_use) = answer.map(|answer| answer.db_size_in_use_bytes) {
-        seen.in_use.take_if(|(before, _)| *before != in_use);
+        seen.in_use.take_if(|(previous, _)| *previous != in_use);
         seen.in_use.get_or_insert((in_use, at));
     }
-    let before = seen
+    let previous_answer = seen
         .probes
         .last
         .replace(probe)
         .and_then(|old| old.answer.ok());
-    record_progress(model, pod, before.map(|answer| answer.raft_applied_index));
+    record_progress(
+        model,
+        pod,
+        previous_answer.map(|answer| answer.raft_applied_index),
+    );
     let status = member_status::of(model, pod);
     record_status(model, pod, status, at);
     // On a busy machine some answers arrive too late, so a briefly missed probe does not reset
@@ -330,12 +334,12 @@ pub(crate) fn record_pass(model: &mut Model) {
         .failed_pods
         .retain(|pod| is_formed && !is_stopped && state.slots().has(*pod));
     let assessment = assess(model);
-    let counting: Vec<SlotName> = model
+    let counted_pods: Vec<SlotName> = model
         .pods()
         .filter(|pod| counts_for_replacement(&assessment, *pod))
         .collect();
     for (pod, MemberHealth { status, .. }) in assessment.members {
-        count_downtime(model, pod, counting.contains(&pod));
+        count_downtime(model, pod, counted_pods.contains(&pod));
         let is_stopping = model.state.slots()[pod].is_stop_requested();
         if status.is_fault() || is_formed && is_stopping && is_start_abandoned(model, pod)
         {
@@ -356,7 +360,7 @@ pub(crate) fn counts_for_replacement(model: &Assessment<'_>, pod: SlotName) -> b
         && quorum::count_without(model, &model.state, pod).is_majority()
 }
 
-fn count_downtime(model: &mut Model, pod: SlotName, counts: bool) {
+fn count_downtime(model: &mut Model, pod: SlotName, counts_for_replacement: bool) {
     let (now, is_unreachable) = (model.clock, model.is_unreachable(pod));
     let is_reported = model.task(pod).is_some();
     let is_down = model.state.slots()[pod].down_since().is_some();
@@ -371,7 +375,7 @@ fn count_downtime(model: &mut Model, pod: SlotName, counts: bool) {
     if is_unreachable {
         history.unreachable_at = Some(now);
     }
-    match (is_down, counts) {
+    match (is_down, counts_for_replacement) {
         (true, true) => history.counted_downtime.start(now),
         (true, false) => history.counted_downtime.stop(now),
         (false, _) => history.counted_downtime = Stopwatch::default(),
@@ -390,9 +394,12 @@ fn record_status(model: &mut Model, pod: SlotName, status: MemberStatus, at: Tim
     let Some(history) = model.history_mut(pod) else {
         return;
     };
-    let is_missed = status.gap().is_some_and(|gap| gap != Gap::NotProbedYet);
-    let is_gap = status.is_fault() || is_missed && history.served_in == generation;
-    history.interruptions.record(is_gap.then_some(at), now);
+    let is_unobserved = status.gap().is_some_and(|gap| gap != Gap::NotProbedYet);
+    let is_interruption =
+        status.is_fault() || is_unobserved && history.served_in == generation;
+    history
+        .interruptions
+        .record(is_interruption.then_some(at), now);
     track_since(&mut history.stopping_since, is_stopping, now);
     if status.is_serving() {
         (history.unavailable_since, history.served_in) = (None, generation);
@@ -419,21 +426,22 @@ pub(crate) fn record_downtime(draft: &mut Draft<'_>) {
         // lost agent cannot be stopped.
         let is_stopped = (slot.restart().is_some() || slot.is_stop_requested())
             && draft.is_reachable(pod);
-        let is_started = draft.state.cluster().shutdown().is_some()
+        let is_starting_after_shutdown = draft.state.cluster().shutdown().is_some()
             && model.status(pod)
                 == MemberStatus::OutOfService {
                     operation: PlannedWork::Start,
                 };
-        let counts = (slot.is_deployed() || draft.state.cluster().is_formed())
+        let counts_as_downtime = (slot.is_deployed()
+            || draft.state.cluster().is_formed())
             && slot.votes()
             && slot.paused().is_none()
             && !is_stopped
-            && !is_started
+            && !is_starting_after_shutdown
             && !model.finding(pod).is_up()
             && defragmenting::busy(model, &draft.state, now) != Some(pod);
         let is_down = model.health(pod).is_down && model.is_witnessed_down(pod);
-        if !counts || is_down && !planned::was_never_sent(slot) {
-            draft.slot_mut(pod).track_downtime(counts, now);
+        if !counts_as_downtime || is_down && !planned::was_never_sent(slot) {
+            draft.slot_mut(pod).track_downtime(counts_as_downtime, now);
         }
     }
 }

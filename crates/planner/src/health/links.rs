@@ -61,7 +61,8 @@ fn has_outlived_link(model: &Model, from: SlotName, to: SlotName) -> bool {
         .slots()
         .get(to)
         .and_then(|slot| slot.membership().member_id());
-    let Some(lost) = member_id.and_then(|id| model.observed.links_lost.get(&(from, id)))
+    let Some(lost_at) =
+        member_id.and_then(|id| model.observed.links_lost.get(&(from, id)))
     else {
         return true;
     };
@@ -71,7 +72,7 @@ fn has_outlived_link(model: &Model, from: SlotName, to: SlotName) -> bool {
         .filter(|probe| probe.answer.is_ok());
     let reported = report(model, to).map(|(at, _)| at);
     let last_sign_of_life = reported.max(answered.map(|probe| probe.at));
-    last_sign_of_life.is_some_and(|at| at.since(*lost) >= Duration::from_secs(1))
+    last_sign_of_life.is_some_and(|at| at.since(*lost_at) >= Duration::from_secs(1))
 }
 
 /// Whether the executor reports that the data files of the running etcd were deleted, so that the
@@ -191,6 +192,8 @@ fn failed_link(
     })
 }
 
+/// Returns the links that are down although both members run, and neither is being stopped or
+/// removed.
 pub(crate) fn failed(model: &Assessment<'_>) -> impl Iterator<Item = LinkFailure> {
     let slots = model.state.slots();
     let pods = move || {
@@ -215,7 +218,7 @@ pub(crate) fn unconfirmed_link_cause(
     model: &Assessment<'_>,
     to: SlotName,
 ) -> Option<Cause> {
-    let launched = model.running(to)?.issued;
+    let launched_at = model.running(to)?.issued;
     let mut others = model
         .pods()
         .filter(|from| *from != to && model.status(*from).is_serving());
@@ -225,7 +228,8 @@ pub(crate) fn unconfirmed_link_cause(
             |since| Source::HealthReport.has_expired(model.clock.since(since));
         let is_old_executor =
             seen.health.is_none() && seen.answering_since().is_some_and(is_overdue);
-        !is_old_executor && link_state(model, *from, to, launched) != Some(&LinkState::Up)
+        !is_old_executor
+            && link_state(model, *from, to, launched_at) != Some(&LinkState::Up)
     })?;
     Some(match failed_link(model, from, to) {
         Some(link) => Cause::LinkFails(Box::new(link)),

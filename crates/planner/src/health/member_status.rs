@@ -32,6 +32,7 @@ pub const FIRST_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// After a fault has lasted this long, a replacement or restart no longer waits for the member to return.
 pub(crate) const DOWN_AFTER: Duration = Duration::from_secs(10);
 
+/// Returns the current status of the pod's member.
 #[must_use]
 pub fn of(model: &Model, pod: SlotName) -> MemberStatus {
     of_finding(model, pod, finding::derive(&WitnessTable::of(model, pod)))
@@ -146,7 +147,7 @@ fn unplanned_status(
     since: Timestamp,
 ) -> MemberStatus {
     let (history, phase) = (model.history(pod), model.phase(pod));
-    let answered = match finding.probe {
+    let probe_symptom = match finding.probe {
         ProbeResult::Faulty(symptom) => Some(symptom),
         ProbeResult::Healthy | ProbeResult::NoAnswer | ProbeResult::NotProbed => None,
     };
@@ -155,11 +156,11 @@ fn unplanned_status(
     let failing = |symptom| MemberStatus::Failing { symptom, since };
     let unobserved = |gap| MemberStatus::Unobserved { gap, since };
     let is_within = |grace| {
-        let last_excuse = history
+        let grace_started_at = history
             .excused_at
             .max(history.progress_at)
             .unwrap_or_default();
-        let since = finding.since.max(last_excuse);
+        let since = finding.since.max(grace_started_at);
         model.clock.since(since) < grace && !model.observed.failed_pods.contains(&pod)
     };
     if slot.membership().is_lost() {
@@ -168,13 +169,13 @@ fn unplanned_status(
     if !slot.runs() || model.state.volume_fault(pod).is_some() {
         return failing(Symptom::NotRunning);
     }
-    if answered.is_none() && model.is_unreachable(pod) {
+    if probe_symptom.is_none() && model.is_unreachable(pod) {
         return unobserved(Gap::AgentUnreachable);
     }
     if slot.is_stop_requested() {
         return failing(Symptom::DoesNotStop);
     }
-    match answered {
+    match probe_symptom {
         Some(Symptom::NoLeader | Symptom::NoReads | Symptom::CatchingUp)
             if is_within(ELECTION_GRACE) =>
         {

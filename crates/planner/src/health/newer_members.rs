@@ -91,9 +91,9 @@ fn shows_newer_member(model: &Model, task: &LabelledTask) -> bool {
     {
         return true;
     }
-    let own = task.answer.as_ref();
-    let own = own.filter(|answer| answer.cluster_id == task.cluster_id);
-    let is_task_member = |member: &MemberSeen| match own {
+    let task_answer = task.answer.as_ref();
+    let task_answer = task_answer.filter(|answer| answer.cluster_id == task.cluster_id);
+    let is_task_member = |member: &MemberSeen| match task_answer {
         Some(answer) => member.member_id == answer.member_id,
         None => member.name == task.pod.task_name(),
     };
@@ -104,14 +104,16 @@ fn shows_newer_member(model: &Model, task: &LabelledTask) -> bool {
         })
     };
 
-    let mut lists = answers::all(model).map(|(_, answer)| answer).chain(own);
-    if let Some(confirmed) = lists.clone().find(|answer| answer.linearizable) {
+    let mut member_lists = answers::all(model)
+        .map(|(_, answer)| answer)
+        .chain(task_answer);
+    if let Some(confirmed) = member_lists.clone().find(|answer| answer.linearizable) {
         return lists_unknown_task_member(confirmed);
     }
-    if lists.any(lists_unknown_task_member) {
+    if member_lists.any(lists_unknown_task_member) {
         return true;
     }
-    own.is_none() && !state.has_reservation(&task.reservation_id)
+    task_answer.is_none() && !state.has_reservation(&task.reservation_id)
 }
 
 /// Whether the persisted state knows this member ID, as a current or a former member.

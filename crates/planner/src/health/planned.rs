@@ -133,7 +133,7 @@ pub(super) fn operation(
     if defragmenting::busy(model, state, model.clock) == Some(pod) {
         return Some(PlannedWork::Defragmentation);
     }
-    let has_just_left =
+    let became_unavailable_within =
         |limit| is_recent(model, witness_table::unavailable_since(model, pod), limit);
     if slot.membership().is_lost() {
         // Giving up an initial member whose reservation was never made counts as planned, since it
@@ -142,16 +142,16 @@ pub(super) fn operation(
             || !slot.is_deployed() && slot.failures().in_a_row == 0;
         return is_planned.then_some(PlannedWork::Removal);
     }
-    if is_being_removed(model, pod) && has_just_left(MESOS_RESPONSE_TIMEOUT) {
+    if is_being_removed(model, pod) && became_unavailable_within(MESOS_RESPONSE_TIMEOUT) {
         return Some(PlannedWork::Removal);
     }
-    let starting = if slot.membership().has_vote() {
+    let startup_work = if slot.membership().has_vote() {
         PlannedWork::Start
     } else {
         PlannedWork::Join
     };
     let Some(launch) = slot.running() else {
-        return awaits_launch(model, slot).then_some(starting);
+        return awaits_launch(model, slot).then_some(startup_work);
     };
     if launch.stop_asked.is_some() {
         return (!is_stop_overdue(model, pod)).then_some(PlannedWork::Stop);
@@ -161,7 +161,7 @@ pub(super) fn operation(
     let is_expected = slot.membership().enrolled().is_none()
         || is_starting(model, pod, launch)
         || is_restarted_by_executor(model, pod);
-    is_expected.then_some(starting)
+    is_expected.then_some(startup_work)
 }
 
 /// Whether the pod's executor has just restarted etcd on purpose.
@@ -240,17 +240,17 @@ fn is_starting(model: &Model, pod: SlotName, launch: &Launch) -> bool {
         return false;
     }
     let is_learner = model.state.slots()[pod].membership().is_learner();
-    let received = match seen.learner {
+    let learner_progress_at = match seen.learner {
         Some(learner) if is_learner => Some(learner.since),
         _ => None,
     };
-    let progress = history
+    let last_progress_at = history
         .progress_at
-        .max(received)
+        .max(learner_progress_at)
         .unwrap_or_default()
         .max(launch.issued);
     let is_within =
-        |limit: Duration| is_recent(model, progress, limit + load_time(model));
+        |limit: Duration| is_recent(model, last_progress_at, limit + load_time(model));
     if let Some(answer) = answers::current(model, pod) {
         return !alarms::is_corrupt(answer) && is_within(PROGRESS_TIMEOUT);
     }

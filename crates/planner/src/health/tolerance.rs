@@ -20,6 +20,7 @@ pub fn is_connected(model: &Model, member: &UnmanagedMember) -> bool {
     is_linked(&assess(model), member)
 }
 
+/// Like [`is_connected`], for a caller that already has an assessment.
 pub(crate) fn is_linked(model: &Assessment<'_>, member: &UnmanagedMember) -> bool {
     let healthy = healthy_voters(model);
     !healthy.is_empty()
@@ -38,13 +39,13 @@ pub(crate) fn connected_voters(model: &Assessment<'_>, pods: &[SlotName]) -> usi
             .filter(|member| is_linked(model, member))
             .count();
     };
-    let reached: Vec<SlotName> = rest
+    let reachable_from_first: Vec<SlotName> = rest
         .iter()
         .copied()
         .filter(|pod| !links::are_partitioned(model, *first, *pod))
         .collect();
-    let with_first = 1 + connected_voters(model, &reached);
-    if reached.len() == rest.len() {
+    let with_first = 1 + connected_voters(model, &reachable_from_first);
+    if reachable_from_first.len() == rest.len() {
         with_first
     } else {
         with_first.max(connected_voters(model, rest))
@@ -57,8 +58,8 @@ pub fn tolerated_failures(model: &Model) -> usize {
     let needed = quorum::majority(quorum::voter_count(&model.state));
     // A member that is being defragmented does not count, since its last answer predates the
     // defragmentation.
-    let busy = defragmenting::busy(model, &model.state, model.clock);
+    let defragmenting_pod = defragmenting::busy(model, &model.state, model.clock);
     let mut voters = healthy_voters(model);
-    voters.retain(|pod| Some(*pod) != busy);
+    voters.retain(|pod| Some(*pod) != defragmenting_pod);
     connected_voters(model, &voters).saturating_sub(needed)
 }

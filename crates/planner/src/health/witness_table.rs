@@ -16,12 +16,14 @@ use crate::model::finding::StopReason;
 use crate::model::member_status::Symptom;
 use crate::model::time::Timestamp;
 
+/// What one witness has reported about the member, and how long ago.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Statement<T> {
     pub(super) answer: T,
     pub(super) age: Duration,
 }
 
+/// The latest report of each witness about one member.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WitnessTable {
     pub(super) probe: Option<Statement<ProbeAnswer>>,
@@ -183,11 +185,15 @@ impl WitnessTable {
 /// Returns the time since which this scheduler has not seen the member as a healthy voter, or the
 /// current time if no outage is recorded.
 pub(super) fn unavailable_since(model: &Model, pod: SlotName) -> Timestamp {
-    let known = [
+    let outage_starts = [
         model.history(pod).unavailable_since(),
         model.seen(pod).silent_since(),
     ];
-    known.into_iter().flatten().min().unwrap_or(model.clock)
+    outage_starts
+        .into_iter()
+        .flatten()
+        .min()
+        .unwrap_or(model.clock)
 }
 
 fn unexpired<T>(statement: Statement<T>, source: Source) -> Option<T> {

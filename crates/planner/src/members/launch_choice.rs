@@ -139,16 +139,16 @@ fn config_during_canary(
     {
         return None;
     }
-    let has_target = |other: &Slot| model.target.is_launch_config_of(other);
+    let has_target_config = |other: &Slot| model.target.is_launch_config_of(other);
     let others = state
         .slots()
         .values()
         .filter(|other| other.name() != slot.name());
-    if others.filter(|other| has_target(other)).count() != 1 {
+    if others.filter(|other| has_target_config(other)).count() != 1 {
         return None;
     }
     let awaits_update = |other: &&Slot| {
-        other.votes() && !state.is_update_forced(other) && !has_target(other)
+        other.votes() && !state.is_update_forced(other) && !has_target_config(other)
     };
     let previous = state
         .slots()

@@ -27,21 +27,15 @@ pub(crate) fn update_failure<'r>(
 
 /// Returns why a member cannot run with its launch configuration, if repeated crashes or failed
 /// launches show that before the timeout.
-pub(crate) fn repeated_start_failure(
-    draft: &Draft<'_>,
-    index: SlotName,
-) -> Option<Cause> {
-    let slot = draft.slot(index);
-    let report = draft
-        .model
-        .task(index)
-        .and_then(|seen| seen.report.as_ref());
+pub(crate) fn repeated_start_failure(draft: &Draft<'_>, pod: SlotName) -> Option<Cause> {
+    let slot = draft.slot(pod);
+    let report = draft.model.task(pod).and_then(|seen| seen.report.as_ref());
     // A task that Mesos has lost is no evidence against the launch configuration. The timeout still
     // applies.
     let has_failed = slot.last_end().is_some_and(|end| end.kind != EndKind::Gone);
     match report.map(|report| &report.phase) {
         Some(Phase::Crashed { exit, crashes, .. }) if *crashes >= MAX_FAILED_STARTS => {
-            let health = links::report(draft.model, index);
+            let health = links::report(draft.model, pod);
             let fatal =
                 health.and_then(|(_, report)| report.diagnostics.exit_reason.as_ref());
             Some(Cause::EtcdKeepsExiting {
@@ -62,9 +56,9 @@ pub(crate) fn repeated_start_failure(
 
 /// Whether the slot's update in progress changes its TLS stage.
 pub(crate) fn is_switching_tls(slot: &Slot) -> bool {
-    let from = slot.updating().and_then(|it| it.previous_config.as_ref());
-    let stages = from.zip(slot.launch_config());
-    stages.is_some_and(|(from, own)| from.tls != own.tls)
+    let previous = slot.updating().and_then(|it| it.previous_config.as_ref());
+    let stages = previous.zip(slot.launch_config());
+    stages.is_some_and(|(previous, next)| previous.tls != next.tls)
 }
 
 /// Returns the newest launch configuration with which the slot's member has served, or `None` if
@@ -139,14 +133,14 @@ pub(crate) fn voter_launch_configs(
 /// could not join.
 pub(crate) fn not_older_than_others(
     state: &PersistedState,
-    index: SlotName,
+    pod: SlotName,
     launch_config: LaunchConfig,
 ) -> LaunchConfig {
     let minor = |launch_config: &LaunchConfig| {
         let version = launch_config.program.version;
         version.map(|version| (version.major, version.minor))
     };
-    let others = voter_launch_configs(state).filter(|(other, _)| *other != index);
+    let others = voter_launch_configs(state).filter(|(other, _)| *other != pod);
     let oldest = others
         .map(|(_, launch_config)| launch_config)
         .filter(|launch_config| minor(launch_config).is_some())
@@ -179,13 +173,15 @@ pub(crate) fn launch_config_of_new_members(
     model: &Model,
     state: &PersistedState,
 ) -> LaunchConfig {
-    let wanted = model.target.launch_config(tls_of_new_members(model, state));
+    let target_config = model.target.launch_config(tls_of_new_members(model, state));
     let is_formed = state.cluster().is_formed();
     let others = voter_launch_configs(state).map(|(_, launch_config)| launch_config);
     match others.min_by_key(|launch_config| launch_config.program.version) {
-        Some(others) if is_formed && !any_voter_has_etcd(state, &wanted.program) => {
+        Some(others)
+            if is_formed && !any_voter_has_etcd(state, &target_config.program) =>
+        {
             others.clone()
         }
-        _ => wanted,
+        _ => target_config,
     }
 }

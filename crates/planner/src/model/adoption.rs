@@ -42,21 +42,21 @@ pub struct FoundReservation {
 /// `reserved` resources and the size of the `volume`.
 ///
 /// Mesos does not show how the reservation is split between etcd and the executor, so the
-/// executor's share is taken from `wanted`.
+/// executor's share is taken from `target_needs`.
 pub fn needs_of_found_reservation(
     reserved: &Bundle,
     volume: Megabytes,
-    wanted: &Needs,
+    target_needs: &Needs,
 ) -> Needs {
-    let executor_cpus = MilliCpus(wanted.executor_cpus.0.min(reserved.cpus.0));
-    let executor_mem = Megabytes(wanted.executor_mem.0.min(reserved.mem.0));
-    let has_ports = [wanted.client_port, wanted.peer_port]
+    let executor_cpus = MilliCpus(target_needs.executor_cpus.0.min(reserved.cpus.0));
+    let executor_mem = Megabytes(target_needs.executor_mem.0.min(reserved.mem.0));
+    let has_ports = [target_needs.client_port, target_needs.peer_port]
         .iter()
         .all(|port| reserved.has_port(*port));
-    let ends = reserved.ports.first().zip(reserved.ports.last());
-    let (client_port, peer_port) = match ends {
+    let port_range_ends = reserved.ports.first().zip(reserved.ports.last());
+    let (client_port, peer_port) = match port_range_ends {
         Some((first, last)) if !has_ports => (first.begin, last.end),
-        _ => (wanted.client_port, wanted.peer_port),
+        _ => (target_needs.client_port, target_needs.peer_port),
     };
     Needs {
         cpus: MilliCpus(reserved.cpus.0 - executor_cpus.0),
@@ -67,7 +67,7 @@ pub fn needs_of_found_reservation(
         executor_disk: reserved.disk,
         client_port,
         peer_port,
-        metrics_port: wanted
+        metrics_port: target_needs
             .metrics_port
             .filter(|port| has_ports && reserved.has_port(*port)),
     }
@@ -89,6 +89,7 @@ pub struct FoundTask {
 /// Why the scheduler does not adopt an existing service that it has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NotAdopted {
+    /// A scheduler is still connected to this framework.
     HasScheduler(FrameworkId),
     SeveralFrameworks(String),
     AgentsNotRegistered(String),
@@ -102,10 +103,14 @@ pub enum NotAdopted {
         what: &'static str,
         principal: String,
     },
+    /// A member responds, but the volume and the task that belong to it were not found.
     MemberVolumesUnknown,
     SeveralClusters,
     CasMissing(FrameworkId),
+    /// The cluster has more members than `node.count` allows. The value is the count that keeps
+    /// them all.
     MoreMembers(u16),
+    /// The running members have a different minor version of etcd than the target (`ours`).
     OtherEtcd {
         running: EtcdVersion,
         ours: EtcdVersion,

@@ -37,6 +37,7 @@ pub(crate) enum Reason {
     Silent,
 }
 
+/// Why a member's etcd is known not to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StopReason {
     NoSlot,
@@ -60,6 +61,7 @@ pub(crate) enum Standing {
     Unconfirmed(HealthUncertainty),
 }
 
+/// A source of evidence on a member's health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WitnessKind {
     Probe,
@@ -68,6 +70,7 @@ pub(crate) enum WitnessKind {
     Mesos,
 }
 
+/// Why a member is confirmed neither as up nor as down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HealthUncertainty {
     /// The scheduler has just started or resumed, and has not probed the member yet.

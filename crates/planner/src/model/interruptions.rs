@@ -5,14 +5,18 @@ use std::time::Duration;
 
 use super::time::Timestamp;
 
+/// How long gaps in service and elections are remembered.
 pub(crate) const WINDOW: Duration = Duration::from_secs(120);
 /// A series of interruptions is over after this long without another one.
 pub(crate) const QUIET_PERIOD: Duration = Duration::from_secs(45);
+/// The number of recent gaps in service from which they can count as a fault.
 const MIN_GAPS: usize = 3;
 /// The total downtime from which repeated gaps in service count as a fault. A few short gaps are
 /// normal on a busy host.
 pub(crate) const MIN_DOWNTIME: Duration = Duration::from_secs(10);
+/// The number of recent elections from which they count as a fault.
 const MIN_ELECTIONS: usize = 4;
+/// For how long after its return an agent is expected to become unreachable again.
 const AGENT_SETTLE_TIME: Duration = Duration::from_secs(20);
 /// The longest interval between two losses of an agent that still counts as recurring. The master
 /// marks an agent as unreachable after 75 s without a reply to its pings by default, and after 300
@@ -46,14 +50,14 @@ impl Interruptions {
     /// ping timeout. The series therefore lasts until the agent has been reachable for clearly
     /// longer than between its last two losses.
     pub(crate) fn recurring_agent_losses(&self, now: Timestamp) -> Option<usize> {
-        let [.., before, last] = self.gaps.as_slice() else {
+        let [.., previous, last] = self.gaps.as_slice() else {
             return None;
         };
-        let cycle = last.start.since(before.end);
-        let is_recent = now.since(last.end) <= cycle + QUIET_PERIOD;
-        // A loss that lasts much longer than the cycle means that the host itself is down.
-        let is_brief = last.end.since(last.start) <= cycle + QUIET_PERIOD;
-        let is_current = cycle <= MAX_AGENT_CYCLE && is_recent && is_brief;
+        let loss_interval = last.start.since(previous.end);
+        let is_recent = now.since(last.end) <= loss_interval + QUIET_PERIOD;
+        // A loss that lasts much longer than that interval means that the host itself is down.
+        let is_brief = last.end.since(last.start) <= loss_interval + QUIET_PERIOD;
+        let is_current = loss_interval <= MAX_AGENT_CYCLE && is_recent && is_brief;
         is_current.then_some(self.gaps.len())
     }
 

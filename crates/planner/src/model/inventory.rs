@@ -69,6 +69,8 @@ impl Default for StoredBackups {
     }
 }
 
+/// The in-memory knowledge of backups, of volumes without a member, and of the tasks that Mesos
+/// lists.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inventory {
     pub(crate) backups: StoredBackups,

@@ -98,9 +98,9 @@ impl Attempts {
     }
 
     pub(crate) fn backoff_ends_at(&self, call: Call) -> Timestamp {
-        let (backoff, routine) = call.policy();
+        let (backoff, normal_attempts) = call.policy();
         self.last_at
-            .plus(backoff.delay(self.count.saturating_sub(routine) + 1))
+            .plus(backoff.delay(self.count.saturating_sub(normal_attempts) + 1))
     }
 }
 

@@ -81,20 +81,20 @@ impl Model {
     pub fn update_seen(
         &mut self,
         name: SlotName,
-        note: impl FnOnce(&mut SlotObservations),
+        update: impl FnOnce(&mut SlotObservations),
     ) {
-        self.seen_mut(name).map(note);
+        self.seen_mut(name).map(update);
     }
 
     /// Extracts one value from the observations of each slot, and returns the values by slot name.
-    /// Slots for which `of` returns `None` are left out.
+    /// Slots for which `extract` returns `None` are left out.
     pub fn seen_by_slot<T>(
         &self,
-        of: impl Fn(&SlotObservations) -> Option<T>,
+        extract: impl Fn(&SlotObservations) -> Option<T>,
     ) -> BTreeMap<SlotName, T> {
         let names = self.state.slots().names();
         names
-            .filter_map(|name| Some((name, of(self.seen(name))?)))
+            .filter_map(|name| Some((name, extract(self.seen(name))?)))
             .collect()
     }
 }

@@ -13,12 +13,12 @@ use crate::reconcile::draft::Draft;
 /// Ends the update of a member that does not work with its new configuration.
 pub(super) fn fail(draft: &mut Draft<'_>, pod: SlotName, cause: &str) {
     let why = changed_options::append_to(cause, &draft.state, &draft.model.target, pod);
-    let is_targets_fault = has_target_launch_config(draft, pod);
+    let is_caused_by_target = has_target_launch_config(draft, pod);
     // If the old member still serves, cancelling its replacement reverts no configuration, so it is
     // done regardless of `service.update_rollback`.
     let rolls_back =
         moving::keep_old_member(draft, pod.leaving()) || can_roll_back(draft, pod);
-    let input = match (is_targets_fault, rolls_back) {
+    let input = match (is_caused_by_target, rolls_back) {
         (true, true) => UpdateInput::RollBack(why),
         (true, false) => UpdateInput::Halt(why),
         (false, true) => UpdateInput::RollBackEarlierTarget,
@@ -101,19 +101,23 @@ fn has_target_launch_config(draft: &Draft<'_>, pod: SlotName) -> bool {
     let Some(current) = slot.launch_config() else {
         return false;
     };
-    let wanted = draft.model.target.launch_config_for(slot);
+    let target_config = draft.model.target.launch_config_for(slot);
     // A successor may be launched with the other members' configuration instead of the target's. It
     // still counts, because its reservation always follows the target.
     let is_launched_for_target = slot
         .launch()
         .is_none_or(|launch| launch.target == draft.model.target_id);
-    if *current == wanted || (!slot.votes() && is_launched_for_target) {
+    if *current == target_config || (!slot.votes() && is_launched_for_target) {
         return true;
     }
     // A member that is down can get the target's options before it is allowed to get the target's
     // etcd binary, so also accept the target's options with the old binary.
     launch_config::last_working_config(slot).is_some_and(|previous| {
         let program = previous.program.clone();
-        *current == LaunchConfig { program, ..wanted }
+        *current
+            == LaunchConfig {
+                program,
+                ..target_config
+            }
     })
 }

@@ -27,8 +27,8 @@ pub(super) fn validate(
     draft: &Draft<'_>,
     pod: SlotName,
 ) -> Result<NewPlace, ReplaceRefusal> {
-    let how = ReplaceOptions::default();
-    replacement::validate(draft.model, pod, how, ReplaceCause::Update)
+    let options = ReplaceOptions::default();
+    replacement::validate(draft.model, pod, options, ReplaceCause::Update)
 }
 
 pub(super) fn begin(draft: &mut Draft<'_>, pod: SlotName, permit: TrialPermit) {
@@ -90,10 +90,10 @@ fn observe_old_member(draft: &mut Draft<'_>, pod: SlotName) {
     // Start the move over if the new configuration has not passed its trial run, or if only the
     // scheduler misses the member. The earlier trial may have been for another target or by another
     // scheduler, or the member may have been down at the time.
-    let has_to_begin_again = !replacement::has_begun(slot)
+    let must_start_over = !replacement::has_begun(slot)
         && (trial::is_outstanding(draft, pod)
             || is_unreachable_only_for_scheduler(draft, pod));
-    if is_cancelled || (has_to_begin_again && keep_old_member(draft, pod)) {
+    if is_cancelled || (must_start_over && keep_old_member(draft, pod)) {
         apply(draft, pod, UpdateInput::Withdraw);
     } else {
         reset_timeout(draft, pod);
@@ -172,11 +172,11 @@ pub(super) fn resume_if_agent_fits(draft: &mut Draft<'_>, pod: SlotName) {
     {
         return;
     }
-    let Ok(place) = validate(draft, pod) else {
+    let Ok(destination) = validate(draft, pod) else {
         return;
     };
     let target = &draft.model.target;
-    let fits_elsewhere = place == NewPlace::Elsewhere
+    let fits_elsewhere = destination == NewPlace::Elsewhere
         && placing::could_move_with(draft, target, pod, false).is_ok();
     let fits_own_agent = quorum::voters(&draft.state).len() > 1
         && placing::could_stay_with(draft, target, pod).is_ok();
@@ -202,10 +202,11 @@ pub(super) fn is_unreachable_only_for_scheduler(
 /// database do not count towards it.
 fn reset_timeout(draft: &mut Draft<'_>, pod: SlotName) {
     // Reset the timer only at coarse intervals, to limit writes to the state store.
-    let step = Duration::from_millis(draft.model.target.update_timeout_ms) / 10;
-    let step = step.min(PLACEMENT_TIMEOUT / 4);
+    let reset_interval = Duration::from_millis(draft.model.target.update_timeout_ms) / 10;
+    let reset_interval = reset_interval.min(PLACEMENT_TIMEOUT / 4);
     let updating = draft.slot(pod).updating();
-    if updating.is_some_and(|updating| draft.now().since(updating.since) > step) {
+    if updating.is_some_and(|updating| draft.now().since(updating.since) > reset_interval)
+    {
         apply(draft, pod, UpdateInput::ResetTimeout(draft.now()));
     }
 }

@@ -47,9 +47,9 @@ fn finish_once_peers_connect(draft: &mut Draft<'_>, pod: SlotName) {
     if may_affect_peers(draft.slot(pod))
         && let Some(why) = links::unconfirmed_link_cause(draft.model, pod)
     {
-        let has_had_time = quorum::has_answered_for(draft, pod, PEER_CONNECT_TIMEOUT);
+        let is_overdue = quorum::has_answered_for(draft, pod, PEER_CONNECT_TIMEOUT);
         match links::failed(draft.model).find(|link| link.to == pod) {
-            Some(link) if has_had_time => failure::fail(draft, pod, &link.to_string()),
+            Some(link) if is_overdue => failure::fail(draft, pod, &link.to_string()),
             _ => draft.wait(pod, WaitingReason::WaitingForOthers { why }),
         }
     } else {
@@ -72,17 +72,20 @@ fn may_affect_peers(slot: &Slot) -> bool {
 /// and `None` otherwise.
 fn timeout(draft: &mut Draft<'_>, pod: SlotName) -> Option<Cause> {
     let (model, now) = (draft.model, draft.now());
-    let limit = Duration::from_millis(model.target.update_timeout_ms);
+    let update_timeout = Duration::from_millis(model.target.update_timeout_ms);
     let since = draft.slot(pod).updating()?.since;
     let reconciled_at = model.session()?.since.plus(RECONCILIATION_TIME);
-    let deadline = model.measured_since(since).plus(limit).max(reconciled_at);
+    let deadline = model
+        .measured_since(since)
+        .plus(update_timeout)
+        .max(reconciled_at);
     if now < deadline {
         draft.wake_at(deadline);
         return None;
     }
     // The scheduler itself may have been paused or cut off for the whole timeout. So a member that
     // does not respond has failed only if another member responds, or if it is the only voter.
-    let is_alone = quorum::voters(&draft.state) == [pod];
+    let is_sole_voter = quorum::voters(&draft.state) == [pod];
     let has_failed = match draft.status(pod) {
         MemberStatus::Serving
         | MemberStatus::Unobserved {
@@ -90,7 +93,7 @@ fn timeout(draft: &mut Draft<'_>, pod: SlotName) -> Option<Cause> {
             ..
         } => false,
         MemberStatus::Unobserved { .. } => {
-            is_alone
+            is_sole_voter
                 || model.all_readings().any(|(other, _)| {
                     quorum::has_answered_for(draft, other, member_list::SETTLED_AFTER)
                 })
@@ -101,6 +104,6 @@ fn timeout(draft: &mut Draft<'_>, pod: SlotName) -> Option<Cause> {
         draft.wake_in(Duration::from_secs(1));
         return None;
     }
-    let seconds = limit.as_secs();
+    let seconds = update_timeout.as_secs();
     Some(Cause::NotHealthyInTime { seconds })
 }

@@ -46,8 +46,8 @@ impl Procedure for UpdatePlan {
 
     fn prepare(&self, draft: &mut Draft<'_>, pod: SlotName) -> PodAction {
         if let Some(reason) = upgrade::obstacle(draft, pod) {
-            if let Some(rest) = upgrade::all_but_etcd(draft, pod) {
-                return PodAction::Restart(Some(Box::new(rest)));
+            if let Some(config_without_upgrade) = upgrade::all_but_etcd(draft, pod) {
+                return PodAction::Restart(Some(Box::new(config_without_upgrade)));
             }
             draft.wait(pod, reason);
             return PodAction::Wait;
@@ -69,16 +69,16 @@ impl Procedure for UpdatePlan {
         }
     }
 
-    fn operator_hold(&self, draft: &Draft<'_>, index: SlotName) -> Option<WaitingReason> {
-        let stays = method(draft.model, draft.slot(index)) != Some(Method::Move);
+    fn operator_hold(&self, draft: &Draft<'_>, pod: SlotName) -> Option<WaitingReason> {
+        let stays_on_agent = method(draft.model, draft.slot(pod)) != Some(Method::Move);
         if let Some(reason) = why_stopped(draft) {
             return Some(reason);
         }
         if let Some(reason) = canary::obstacle(draft.model, &draft.state) {
             return Some(reason);
         }
-        if stays {
-            resize::obstacle(draft, index)
+        if stays_on_agent {
+            resize::obstacle(draft, pod)
         } else {
             None
         }

@@ -32,8 +32,8 @@ struct DryRun<'a> {
     first_round: Option<usize>,
 }
 
-pub(crate) fn dry_run(model: &Model, circumstances: &PreviewContext) -> Rollout {
-    let mut run = DryRun::new(model, circumstances);
+pub(crate) fn dry_run(model: &Model, context: &PreviewContext) -> Rollout {
+    let mut run = DryRun::new(model, context);
     run.complete(PlanName::Update, Prerequisite::CanaryApproval);
     // Treat a cluster that is still forming as formed from here on, because TLS is only switched in
     // a formed cluster.
@@ -65,7 +65,7 @@ fn has_suitable_placement(model: &Model, slot: &Slot) -> bool {
 
 /// Returns the target's pods whose voter may be removed at any moment, either for a replacement or
 /// because the previous target scaled the cluster in.
-fn undecided_pods(model: &Model, circumstances: &PreviewContext) -> Vec<SlotName> {
+fn undecided_pods(model: &Model, context: &PreviewContext) -> Vec<SlotName> {
     let mut pods = BTreeSet::new();
     let voters = || model.state.slots().values().filter(|slot| slot.votes());
     let replaced = voters()
@@ -73,7 +73,7 @@ fn undecided_pods(model: &Model, circumstances: &PreviewContext) -> Vec<SlotName
     pods.extend(replaced.map(|slot| slot.pod()));
     // A scale-in removes the highest pod first.
     let highest = voters().map(|slot| slot.pod()).max();
-    pods.extend(highest.filter(|pod| pod.0 >= circumstances.previous_members));
+    pods.extend(highest.filter(|pod| pod.0 >= context.previous_members));
     pods.into_iter()
         .map(SlotName::Current)
         .filter(|pod| model.target.wants(*pod))
@@ -83,15 +83,15 @@ fn undecided_pods(model: &Model, circumstances: &PreviewContext) -> Vec<SlotName
 impl<'a> DryRun<'a> {
     /// Sets up the state from which the rollout will start: the steps in progress have finished,
     /// and every pod of the target has a voter.
-    fn new(original: &Model, circumstances: &'a PreviewContext) -> Self {
+    fn new(original: &Model, preview_context: &'a PreviewContext) -> Self {
         let (state, target) = (&original.state, &original.target);
         let mut run = DryRun {
             model: original.clone(),
-            circumstances,
+            circumstances: preview_context,
             members: BTreeMap::new(),
             added: Vec::new(),
             prerequisites: Vec::new(),
-            misfits: fit::misfits(original, &circumstances.totals),
+            misfits: fit::misfits(original, &preview_context.totals),
             first_round: None,
         };
         *run.model.state.slots_mut() = Default::default();
@@ -176,8 +176,8 @@ impl<'a> DryRun<'a> {
     /// too.
     fn launch_config_of_new_member(&self, pod: SlotName) -> LaunchConfig {
         let state = &self.model.state;
-        let wanted = launch_config::launch_config_of_new_members(&self.model, state);
-        launch_config::not_older_than_others(state, pod, wanted)
+        let config = launch_config::launch_config_of_new_members(&self.model, state);
+        launch_config::not_older_than_others(state, pod, config)
     }
 
     /// Simulates the plan's steps until none is left. If the plan waits for an operator's approval,
@@ -244,9 +244,9 @@ impl<'a> DryRun<'a> {
         if self.model.target.move_on_resize {
             return Method::Move;
         }
-        let is_about_all =
+        let applies_to_all_agents =
             |known: &Misfit| matches!(known, Misfit::AgentsTooSmall { .. });
-        if !self.misfits.iter().any(is_about_all) {
+        if !self.misfits.iter().any(applies_to_all_agents) {
             self.misfits.push(misfit);
         }
         method

@@ -33,9 +33,9 @@ pub(crate) struct Due {
 /// Takes the next step of the pending rolling restarts, which affects at most one pod.
 pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
     let mut pods = draft.slot_names().into_iter();
-    if let Some(begun) = pods.find(|index| is_stopping(draft.slot(*index))) {
-        wait_for(draft, &due, begun);
-        stopping::stop(draft, begun, StopCause::Roll);
+    if let Some(stopping_pod) = pods.find(|pod| is_stopping(draft.slot(*pod))) {
+        wait_for(draft, &due, stopping_pod);
+        stopping::stop(draft, stopping_pod, StopCause::Roll);
         return;
     }
     due.retain(|due| match held_back(draft, due) {
@@ -64,67 +64,76 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
     else {
         return;
     };
-    let (index, plan, procedure) = (next.pod, next.plan, next.procedure);
-    wait_for(draft, &due, index);
-    if draft.status(index).gap().is_some_and(Gap::is_transient) {
+    let (pod_to_restart, plan, procedure) = (next.pod, next.plan, next.procedure);
+    wait_for(draft, &due, pod_to_restart);
+    if draft
+        .status(pod_to_restart)
+        .gap()
+        .is_some_and(Gap::is_transient)
+    {
         // Wait until the member's health is clear. Unhealthy members restart first and without
         // waiting for the others, which must not happen to a healthy member because of one missed
         // probe or an election.
-        let why = Cause::NotHealthy(index);
-        return draft.poll(index, WaitingReason::WaitingForOthers { why });
+        let why = Cause::NotHealthy(pod_to_restart);
+        return draft.poll(pod_to_restart, WaitingReason::WaitingForOthers { why });
     }
     let launch_config =
-        procedure.launch_config(draft.model, &draft.state, draft.slot(index));
+        procedure.launch_config(draft.model, &draft.state, draft.slot(pod_to_restart));
     // Start the trial run of the new configuration early. It takes some seconds, during which the
     // other members can settle.
-    let mut tried = trial::run_trial(draft, index, plan, launch_config.as_ref());
-    let mut tried_on = index;
-    if !matches!(tried, Tried::Refused(_))
-        && let Some(other) = trial::try_certificates_of_others(draft, index, &due)
+    let mut trial_result =
+        trial::run_trial(draft, pod_to_restart, plan, launch_config.as_ref());
+    let mut trial_pod = pod_to_restart;
+    if !matches!(trial_result, Tried::Refused(_))
+        && let Some(other) =
+            trial::try_certificates_of_others(draft, pod_to_restart, &due)
     {
-        (tried_on, tried) = other;
-        if !matches!(tried, Tried::Refused(_)) {
-            draft.wait(index, WaitingReason::TryingOptions { not_had: None });
+        (trial_pod, trial_result) = other;
+        if !matches!(trial_result, Tried::Refused(_)) {
+            draft.wait(
+                pod_to_restart,
+                WaitingReason::TryingOptions { not_had: None },
+            );
         }
     }
     // A member that moves to another reservation keeps serving until its successor has joined, so
     // it is not drained early.
     let moves = plan == PlanName::Update
-        && method(draft.model, draft.slot(index)) == Some(Method::Move);
-    let stops_soon = !moves && tried != Tried::LacksCertificates;
-    if let Tried::Refused(why) = tried {
+        && method(draft.model, draft.slot(pod_to_restart)) == Some(Method::Move);
+    let stops_soon = !moves && trial_result != Tried::LacksCertificates;
+    if let Tried::Refused(why) = trial_result {
         match plan {
             PlanName::Update => {
                 let why = Cause::TrialRefused { why };
-                failure::reject(draft, tried_on, &why.to_string());
+                failure::reject(draft, trial_pod, &why.to_string());
             }
             // Outside the `update` plan, the trial only checks a certificate that the operator
             // provides. The operator can correct it, so wait instead of failing.
-            _ if tried_on == index => {
-                draft.poll(index, WaitingReason::NoCertificates { why })
+            _ if trial_pod == pod_to_restart => {
+                draft.poll(pod_to_restart, WaitingReason::NoCertificates { why })
             }
             _ => {
-                let why = format!("on the agent of {tried_on}, {why}");
-                draft.poll(index, WaitingReason::NoCertificates { why });
+                let why = format!("on the agent of {trial_pod}, {why}");
+                draft.poll(pod_to_restart, WaitingReason::NoCertificates { why });
             }
         }
-    } else if let Some(why) = obstacle(draft, index) {
-        draft.wait(index, WaitingReason::WaitingForOthers { why });
+    } else if let Some(why) = obstacle(draft, pod_to_restart) {
+        draft.wait(pod_to_restart, WaitingReason::WaitingForOthers { why });
         if stops_soon {
-            draining::begin_while_settling(draft, index);
+            draining::begin_while_settling(draft, pod_to_restart);
         }
-    } else if let Tried::GoOn(permit) = tried {
-        match procedure.prepare(draft, index) {
+    } else if let Tried::GoOn(permit) = trial_result {
+        match procedure.prepare(draft, pod_to_restart) {
             PodAction::Restart(launch_config) => {
-                restart(draft, index, launch_config, permit)
+                restart(draft, pod_to_restart, launch_config, permit)
             }
-            PodAction::Move => moving::begin(draft, index, permit),
+            PodAction::Move => moving::begin(draft, pod_to_restart, permit),
             PodAction::Wait => {}
         }
     } else if stops_soon {
         // Only the trial run is outstanding, and draining the member from load balancers need not
         // wait for it.
-        draining::begin_early(draft, index);
+        draining::begin_early(draft, pod_to_restart);
     }
 }
 
@@ -172,11 +181,11 @@ pub(crate) fn is_stopping(slot: &Slot) -> bool {
 /// The pod that is being restarted, or is restarted next. Paused pods and failed updates do
 /// not count.
 pub(crate) fn current_or_next_pod(draft: &Draft<'_>, due: &[Due]) -> Option<SlotName> {
-    let begun = draft.slot_names().into_iter().find(|index| {
+    let current_pod = draft.slot_names().into_iter().find(|index| {
         let slot = draft.slot(*index);
         slot.updating().is_some() || is_stopping(slot)
     });
-    begun.or_else(|| {
+    current_pod.or_else(|| {
         let next = due.iter().find(|due| held_back(draft, due).is_none());
         next.map(|due| due.pod)
     })
@@ -236,11 +245,12 @@ fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
     // Normally wait for any other member whose update is unfinished. The exception: that member is
     // moving or lacks a leader, while `next` keeps failing. It then depends on `next`, which may
     // need the new options to recover.
-    let fails = || launch_config::repeated_start_failure(draft, next).is_some();
+    let next_keeps_failing =
+        || launch_config::repeated_start_failure(draft, next).is_some();
     let updating = slots.find(|(index, slot)| {
         let is_updating = *index != next && slot.votes() && slot.updating().is_some();
         let needs_others = slot.is_to_be_replaced() || lacks_only_a_leader(draft, *index);
-        is_updating && !(needs_others && fails())
+        is_updating && !(needs_others && next_keeps_failing())
     });
     if let Some((busy, _)) = updating {
         return Some(Cause::NewOptionsUnproved { busy });
@@ -287,14 +297,16 @@ fn lacks_only_a_leader(draft: &Draft<'_>, index: SlotName) -> bool {
 /// below, since etcd would then reject all writes. If the member's size is unknown, the largest
 /// size among the voters is used, as all have about the same.
 fn outgrown_quota(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
-    let target = draft.model.target.tuning.quota_backend_bytes;
+    let target_quota = draft.model.target.tuning.quota_backend_bytes;
     let current_quota = alarms::quota(draft.slot(next))?;
     let size = |pod| Some(draft.model.readings(pod)?.db_size_bytes());
     let others = || quorum::voters(&draft.state).into_iter().filter_map(size);
     let size = size(next).or_else(|| others().max())?;
-    (target < current_quota && size >= target).then(|| Cause::DatabaseExceedsNewQuota {
-        pod: next,
-        megabytes: alarms::megabytes(size),
-        quota_megabytes: alarms::megabytes(target),
+    (target_quota < current_quota && size >= target_quota).then(|| {
+        Cause::DatabaseExceedsNewQuota {
+            pod: next,
+            megabytes: alarms::megabytes(size),
+            quota_megabytes: alarms::megabytes(target_quota),
+        }
     })
 }

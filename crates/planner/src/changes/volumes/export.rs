@@ -231,9 +231,9 @@ fn next_of_cluster(
         return None;
     }
     let copies = draft.state.copies_of(replaced);
-    let is_early = may_get_more_reports(draft);
+    let expects_more_reports = may_get_more_reports(draft);
     let is_readable = |volume: &Volume| running_pod(draft, volume).is_some();
-    if is_early
+    if expects_more_reports
         && copies
             .iter()
             .any(|(volume, copy)| copy.found.is_none() && is_readable(volume))
@@ -259,7 +259,7 @@ fn next_of_cluster(
         return Some((volume.id().clone(), copy.found?));
     }
 
-    if is_early {
+    if expects_more_reports {
         return None;
     }
     if copies

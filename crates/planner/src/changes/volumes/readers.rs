@@ -31,16 +31,16 @@ const STOP_GRACE: Duration = Duration::from_secs(1);
 
 /// The volumes that need a reader now.
 fn wanted(model: &Model) -> Vec<(SlotName, &Volume)> {
-    let are_all_wanted = idle::need_readers(model);
-    let is_wanted = |(_, volume): &(SlotName, &Volume)| {
+    let all_need_reader = idle::need_readers(model);
+    let needs_reader = |(_, volume): &(SlotName, &Volume)| {
         let is_compared = model.state.compared_slot_with(volume.id()).is_some();
         // Keep a reader on the volume until the adoption has chosen its data, because the reader
         // also reports the WAL position and the free space that a reseed or restore needs.
         is_compared
             || volume.contents().is_being_saved()
-            || are_all_wanted && !model.inventory.has_read(volume.id())
+            || all_need_reader && !model.inventory.has_read(volume.id())
     };
-    idle::volumes(&model.state).filter(is_wanted).collect()
+    idle::volumes(&model.state).filter(needs_reader).collect()
 }
 
 /// Returns the volumes that need a reader and have no reader task, except those in backoff after a
@@ -364,9 +364,9 @@ pub(crate) fn record_report(model: &mut Model, report: VolumeReport) {
     {
         // Persist the guard file's contents, because an export sets that file aside, and its start
         // time may be the only evidence that this cluster is the newest.
-        model
-            .state
-            .change_volume(&volume, |row| row.placement_mut().notes.holds = Some(holds));
+        model.state.change_volume(&volume, |volume| {
+            volume.placement_mut().notes.holds = Some(holds)
+        });
     }
     model.state.record_listing(&volume, &kept);
     if let Some(reader) = model.inventory.readers.get_mut(&volume) {

@@ -47,11 +47,12 @@ enum Outcome {
     Stay,
 }
 
-fn outcome(model: &Model, former: &Volume, is_named: bool) -> Outcome {
+/// Decides what a release does with a volume. `is_pod_named` is whether the command names its pod.
+fn outcome(model: &Model, former: &Volume, is_pod_named: bool) -> Outcome {
     let state = state(model, former);
     if state.is_in_progress() || state.has_succeeded() {
         Outcome::DeleteWithBackup
-    } else if !is_named || !may_have_only_copy(model, former) {
+    } else if !is_pod_named || !may_have_only_copy(model, former) {
         Outcome::DeleteWithQuorum
     } else if is_agent_listed(model, former) {
         Outcome::SaveThenDelete

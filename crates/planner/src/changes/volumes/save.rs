@@ -114,9 +114,9 @@ pub(crate) fn state(model: &Model, volume: &Volume) -> VolumeState {
         Listing::Listed(_) => state_of_backups(model, volume),
         Listing::Failed(cause) => VolumeState::Failed(cause.clone()),
         Listing::Known | Listing::Unread => {
-            let is_due = volume.is_given_up()
+            let is_deletable = volume.is_given_up()
                 || volume.is_unowned() && voters_have_its_writes(model, volume);
-            if is_due && !has_unsaved_data(model, volume) {
+            if is_deletable && !has_unsaved_data(model, volume) {
                 VolumeState::Released
             } else {
                 VolumeState::Unread
@@ -338,11 +338,11 @@ pub(crate) fn progress(model: &Model, volume: &Volume) -> Option<String> {
     let Listing::Listed(failures) = &volume.contents().listing else {
         return Some("a reader task lists its data".to_owned());
     };
-    let own = model
+    let own_export = model
         .state
         .export()
         .filter(|export| export.volume == volume);
-    let step = match own.map(|own| export::progress(model, own)) {
+    let step = match own_export.map(|own| export::progress(model, own)) {
         None => "waiting for its turn to be uploaded".to_owned(),
         Some(Some(JobState::Transferring { percent })) => {
             format!("{percent}% are uploaded")

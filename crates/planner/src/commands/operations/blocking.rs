@@ -98,7 +98,7 @@ fn of_pod(state: &PersistedState, pod: SlotName) -> impl Iterator<Item = &Operat
             Goal::GoneHost(_, pods, _) => pods.contains(&pod),
             Goal::Drain(host) => agents::pods_on(state, host)
                 .iter()
-                .any(|there| there.current() == pod),
+                .any(|pod_on_host| pod_on_host.current() == pod),
             _ => false,
         })
 }
@@ -142,6 +142,7 @@ pub(crate) fn changing<'m>(
     }
 }
 
+/// Returns the operation that is changing the pod which `cause` waits for.
 pub(crate) fn of_cause<'m>(
     model: &'m Assessment<'_>,
     cause: &Cause,
@@ -182,13 +183,14 @@ pub(crate) fn of_wait<'m>(
     };
     // Find the operation that the pod's own change belongs to. If no operation names the pod, the
     // change is part of a rollout or a defragmentation, or is an automatic repair.
-    let own = of_pod(state, pod)
-        .next()
-        .or_else(|| match defragmentation(state) {
-            Some(defragmentation) if defragmentation.id != awaited.id => {
-                Some(defragmentation)
-            }
-            defragmentation => rollouts(state).last().or(defragmentation),
-        });
-    (own.map(|own| own.id) != Some(awaited.id)).then_some(awaited)
+    let own_operation =
+        of_pod(state, pod)
+            .next()
+            .or_else(|| match defragmentation(state) {
+                Some(defragmentation) if defragmentation.id != awaited.id => {
+                    Some(defragmentation)
+                }
+                defragmentation => rollouts(state).last().or(defragmentation),
+            });
+    (own_operation.map(|operation| operation.id) != Some(awaited.id)).then_some(awaited)
 }

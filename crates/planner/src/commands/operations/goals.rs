@@ -108,16 +108,17 @@ pub(super) fn evaluate(model: &Assessment<'_>, operation: &Operation) -> Evaluat
         Goal::Pod(pod, goal) => of_pod(model, operation, *pod, goal),
         Goal::Drain(host) => match agents::validate_host_deletion(model, host) {
             Ok(()) => Break(Succeeded),
-            Err(need)
-                if need.may_clear_by_itself() || need == HostNeeded::NothingListed =>
+            Err(blocker)
+                if blocker.may_clear_by_itself()
+                    || blocker == HostNeeded::NothingListed =>
             {
                 waits(
                     GoalStage::Working,
                     PlanName::Recovery,
-                    Some(need.to_string()),
+                    Some(blocker.to_string()),
                 )
             }
-            Err(need) => Break(Failed(need.to_string())),
+            Err(blocker) => Break(Failed(blocker.to_string())),
         },
         Goal::Plan(PlanName::Maintenance) => of_defragmentation(model, operation),
         Goal::Update(_) | Goal::Rollout(PlanName::Update, _) => of_update(model),
@@ -170,8 +171,8 @@ fn of_gone_host(
     pods: &[SlotName],
     reservations: &[ReservationId],
 ) -> Evaluation {
-    let mut still_there = agents::pods_on(&model.state, host);
-    still_there.retain(|pod| {
+    let mut pods_still_on_host = agents::pods_on(&model.state, host);
+    pods_still_on_host.retain(|pod| {
         model.state.slots()[*pod]
             .placement()
             .is_some_and(|placement| reservations.contains(&placement.reservation_id))
@@ -181,7 +182,7 @@ fn of_gone_host(
         return Break(Failed(step.cause_and_remedy().0));
     }
     // The host has come back, and `agents::note_returned` has cleared the mark that it is gone.
-    if let Some(pod) = still_there.iter().find(|pod| {
+    if let Some(pod) = pods_still_on_host.iter().find(|pod| {
         pods.contains(pod)
             && progress::is_pod_steady(model, **pod)
             && !model.state.slots()[**pod].notes().host_gone
@@ -190,10 +191,10 @@ fn of_gone_host(
             "host {host} has returned, and {pod} serves there"
         )));
     }
-    let mut wanted = pods.iter().filter(|pod| model.target.wants(**pod));
-    if wanted
-        .all(|pod| progress::is_pod_steady(model, *pod) && !still_there.contains(pod))
-    {
+    let mut target_pods = pods.iter().filter(|pod| model.target.wants(**pod));
+    if target_pods.all(|pod| {
+        progress::is_pod_steady(model, *pod) && !pods_still_on_host.contains(pod)
+    }) {
         Break(Succeeded)
     } else {
         waits_for_plan(PlanName::Recovery)
@@ -215,15 +216,16 @@ fn of_pod(
         };
     };
     let serves = model.status(pod).is_serving();
-    let is_at_rest = !slot.is_to_be_replaced() && !model.state.slots().has(pod.leaving());
+    let has_no_replacement =
+        !slot.is_to_be_replaced() && !model.state.slots().has(pod.leaving());
     // Check both slots of the pod, because a replacement may have moved the paused member to the
     // pod's `-leaving` slot.
-    let mut of_pod = model
+    let mut pod_slots = model
         .state
         .slots()
         .values()
         .filter(|other| other.pod() == pod.pod());
-    let paused = of_pod.find(|other| other.paused().is_some());
+    let paused = pod_slots.find(|other| other.paused().is_some());
     let is_reached = match goal {
         PodGoal::Restart {
             old_task,
@@ -253,19 +255,20 @@ fn of_pod(
             {
                 return Break(result);
             }
-            let is_replaced =
-                is_at_rest && serves && slot.membership().member_id() != *old_member;
+            let is_replaced = has_no_replacement
+                && serves
+                && slot.membership().member_id() != *old_member;
             if is_replaced && let Some(cause) = wrong_host_error(slot, host.as_ref()) {
                 return Break(Failed(cause));
             }
             is_replaced
         }
         PodGoal::Keep(member)
-            if is_at_rest && slot.membership().member_id() != *member =>
+            if has_no_replacement && slot.membership().member_id() != *member =>
         {
             return Break(Failed(format!("{pod} has another member already")));
         }
-        PodGoal::Keep(_) => is_at_rest && serves,
+        PodGoal::Keep(_) => has_no_replacement && serves,
         PodGoal::Pause if paused.is_none() => {
             return Break(Failed(format!("{pod} is no longer paused")));
         }
@@ -462,16 +465,19 @@ fn of_restore(model: &Assessment<'_>, number: u32) -> Evaluation {
     else {
         // If this restore's backup was rejected, the earlier restore that it was to replace
         // continues, and holds the error message.
-        let overtaken = model
+        let earlier_restore = model
             .state
             .restore()
             .filter(|restore| restore.number < number);
-        return Break(match overtaken.and_then(|restore| restore.error.clone()) {
-            Some(cause) => PlanFailed(cause),
-            None => Failed(
-                "the scheduler has no record of this restore. See `status`".to_owned(),
-            ),
-        });
+        return Break(
+            match earlier_restore.and_then(|restore| restore.error.clone()) {
+                Some(cause) => PlanFailed(cause),
+                None => Failed(
+                    "the scheduler has no record of this restore. See `status`"
+                        .to_owned(),
+                ),
+            },
+        );
     };
     let has_work = has_work(model, PlanName::Restore)?;
     match changes::of(PlanName::Restore).activity_outside_steps(model) {

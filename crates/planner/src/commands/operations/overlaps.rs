@@ -68,7 +68,7 @@ pub enum FailureMode {
     KeysNotRestored,
 }
 
-/// Formats the setback as the phrase that completes the sentence "The operation ...".
+/// Formats the failure mode as the phrase that completes the sentence "The operation ...".
 impl fmt::Display for FailureMode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -98,8 +98,8 @@ impl fmt::Display for Overlap<'_> {
         match self.relation {
             Relation::Cancelled => f.write_str("is cancelled by this."),
             Relation::Superseded => f.write_str("is superseded by this."),
-            Relation::MayFail(setback) => write!(f, "is running, and may fail because of this: it {setback}."),
-            Relation::MayPrevent(setback) => write!(f, "is running, and this may fail because of it: this {setback}."),
+            Relation::MayFail(mode) => write!(f, "is running, and may fail because of this: it {mode}."),
+            Relation::MayPrevent(mode) => write!(f, "is running, and this may fail because of it: this {mode}."),
             Relation::Conflicts(running, new) => write!(
                 f,
                 "is running, and either of the two may fail: it {running}, and this {new}. Wait for it first."
@@ -148,16 +148,16 @@ fn of_plan_command(command: &Command, running: &Goal) -> Option<Relation> {
     let Command::TellPlan { verb, part } = command else {
         return None;
     };
-    let is_its_plan = match running {
+    let is_same_plan = match running {
         Goal::Plan(plan) | Goal::Rollout(plan, _) => *plan == part.plan,
         Goal::Update(_) => matches!(part.plan, PlanName::Update | PlanName::SwitchTls),
         _ => false,
     };
     match verb {
-        PlanVerb::ForceComplete if is_its_plan => {
+        PlanVerb::ForceComplete if is_same_plan => {
             Some(Relation::MayFail(FailureMode::StepsSkipped))
         }
-        PlanVerb::Interrupt | PlanVerb::Stop if is_its_plan => Some(Relation::Paused),
+        PlanVerb::Interrupt | PlanVerb::Stop if is_same_plan => Some(Relation::Paused),
         _ => None,
     }
 }
@@ -215,7 +215,7 @@ impl StateAfterCommand {
         }
         // A new defragmentation waits for other operations, but not for a whole drain: a drain
         // lasts until the old volume is destroyed, and nothing waits for that.
-        let is_yielded_to = *new == DEFRAGMENTATION
+        let new_waits = *new == DEFRAGMENTATION
             && *running != DEFRAGMENTATION
             && !matches!(running, Goal::Drain(_));
         Some(
@@ -223,20 +223,20 @@ impl StateAfterCommand {
                 (Some(running), Some(new)) => Relation::Conflicts(running, new),
                 (Some(running), None) => Relation::MayFail(running),
                 (None, Some(new)) => Relation::MayPrevent(new),
-                (None, None) if is_yielded_to => Relation::GoesFirst,
+                (None, None) if new_waits => Relation::GoesFirst,
                 (None, None) => Relation::Continues,
             },
         )
     }
 
-    /// Returns how working towards the goal `work` can keep `goal` from being reached, or `None` if
+    /// Returns how working towards the goal `other_goal` can keep `goal` from being reached, or `None` if
     /// it cannot.
-    fn endangers(&self, work: &Goal, goal: &Goal) -> Option<FailureMode> {
+    fn endangers(&self, other_goal: &Goal, goal: &Goal) -> Option<FailureMode> {
         let model = &self.model;
         let leaves = |pod: &SlotName| !model.target.wants(pod.current());
         let pods_on = |host| agents::pods_on(&model.state, host);
-        let is_update = matches!(work, Goal::Update(_) | Goal::Rollout(..));
-        let (setback, applies) = match (work, goal) {
+        let is_update = matches!(other_goal, Goal::Update(_) | Goal::Rollout(..));
+        let (mode, applies) = match (other_goal, goal) {
             (Goal::Restore { .. }, Goal::Pod(_, PodGoal::Restart { .. })) => {
                 (FailureMode::NewMember, true)
             }
@@ -252,7 +252,7 @@ impl StateAfterCommand {
             // it stops the members, it replaces them all, which ends other work on them.
             (_, Goal::Restore { .. }) => (
                 FailureMode::NothingRestored,
-                is_update || replaces_a_member(work),
+                is_update || replaces_a_member(other_goal),
             ),
             (Goal::Restore { .. }, _) => (
                 FailureMode::ClusterRestored,
@@ -274,7 +274,7 @@ impl StateAfterCommand {
             }
             (_, Goal::Drain(_)) => (
                 FailureMode::HostNeeded,
-                replaces_a_member(work) && work != goal,
+                replaces_a_member(other_goal) && other_goal != goal,
             ),
             (_, Goal::Plan(PlanName::Maintenance)) if is_update => (
                 FailureMode::NotDefragmented,
@@ -283,11 +283,11 @@ impl StateAfterCommand {
             ),
             (_, Goal::Plan(PlanName::Maintenance)) => (
                 FailureMode::NotDefragmented,
-                self.defragments_one && replaces_a_member(work),
+                self.defragments_one && replaces_a_member(other_goal),
             ),
             _ => return None,
         };
-        applies.then_some(setback)
+        applies.then_some(mode)
     }
 
     fn moves_members(&self) -> bool {
@@ -296,8 +296,8 @@ impl StateAfterCommand {
     }
 
     fn adds_members(&self) -> bool {
-        let mut wanted = (0..self.model.target.members).map(SlotName::of);
-        wanted.any(|pod| self.model.state.reservation_of(pod).is_none())
+        let mut target_pods = (0..self.model.target.members).map(SlotName::of);
+        target_pods.any(|pod| self.model.state.reservation_of(pod).is_none())
     }
 }
 

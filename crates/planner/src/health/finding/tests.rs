@@ -47,7 +47,7 @@ fn all_tables() -> Vec<WitnessTable> {
         Peers::LinksOpen,
         Peers::CannotReachMember,
     ]);
-    let masters = statements(&[
+    let mesos_answers = statements(&[
         Mesos::Stopped(StopReason::NotRunning),
         Mesos::Stopped(StopReason::HostGone),
         LOST,
@@ -66,7 +66,9 @@ fn all_tables() -> Vec<WitnessTable> {
         table.served_without_gap = value
     });
     vary(&mut tables, &peers, |table, value| table.peers = value);
-    vary(&mut tables, &masters, |table, value| table.mesos = value);
+    vary(&mut tables, &mesos_answers, |table, value| {
+        table.mesos = value
+    });
     vary(&mut tables, &ages, |table, value| {
         table.agent_returned_ago = value
     });
@@ -166,21 +168,21 @@ fn broken_rule(table: &WitnessTable, finding: Finding) -> Option<&'static str> {
             mesos,
             Some(MesosAnswer::WithoutEtcd | MesosAnswer::EtcdStarted)
         );
-    let is_missed = is_seen_not_to_serve
+    let is_reported_down = is_seen_not_to_serve
         || executor_fails
         || peers == Some(PeersAnswer::CannotReachMember);
-    let has_excuse = has_served_read
+    let has_reason_for_doubt = has_served_read
         || is_seen_by_others
         || table.agent_unregistered == Some(FRESH)
         || probe == Some(ProbeAnswer::Due)
         || table.agent_returned_ago == Some(FRESH);
-    let is_given_up = mesos == Some(MesosAnswer::Stopped(StopReason::HostGone));
+    let is_host_gone = mesos == Some(MesosAnswer::Stopped(StopReason::HostGone));
     let rules = [
         (
-            is_down && !is_given_up && table.agent_unregistered == Some(FRESH),
+            is_down && !is_host_gone && table.agent_unregistered == Some(FRESH),
             "a host may be late after the master's restart",
         ),
-        (is_given_up && !is_down, "an operator's word counts"),
+        (is_host_gone && !is_down, "an operator's word counts"),
         (
             finding.serves() && !has_served_read,
             "only a read proves that a member serves",
@@ -202,16 +204,19 @@ fn broken_rule(table: &WitnessTable, finding: Finding) -> Option<&'static str> {
             "a member that a witness sees serve is up",
         ),
         (
-            is_down && !is_missed && mesos != Some(LOST),
+            is_down && !is_reported_down && mesos != Some(LOST),
             "downtime needs a witness",
         ),
         (
-            is_down && !is_missed && peers.is_some(),
+            is_down && !is_reported_down && peers.is_some(),
             "the peers know better than Mesos",
         ),
-        (is_missed && !has_excuse && !is_down, "a witness is enough"),
         (
-            mesos == Some(LOST) && peers.is_none() && !has_excuse && !is_down,
+            is_reported_down && !has_reason_for_doubt && !is_down,
+            "a witness is enough",
+        ),
+        (
+            mesos == Some(LOST) && peers.is_none() && !has_reason_for_doubt && !is_down,
             "without peers, Mesos is a witness",
         ),
         (

@@ -196,11 +196,11 @@ impl Contents {
                 continue;
             }
             let cluster_id = kept.owner.cluster_id;
-            let mut of_cluster = reported
+            let mut same_cluster = reported
                 .iter()
                 .filter(|other| other.owner.cluster_id == cluster_id);
             let is_newest =
-                of_cluster.all(|other| rank(other.log_end) <= rank(kept.log_end));
+                same_cluster.all(|other| rank(other.log_end) <= rank(kept.log_end));
             // The newest copy of a cluster was written by the member that was stopped on this
             // volume, so it inherits the origin of the expected copy.
             let expected = missing

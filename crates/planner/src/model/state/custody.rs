@@ -162,7 +162,7 @@ fn apply_listing(volume: &mut Volume, kept: &[KeptData]) {
         Listing::Known | Listing::Unread | Listing::Failed(_) => {}
     }
 
-    let awaited: Vec<ClusterId> = contents
+    let unsaved_clusters: Vec<ClusterId> = contents
         .copies
         .iter()
         .filter(|copy| copy.is_unsaved())
@@ -171,7 +171,9 @@ fn apply_listing(volume: &mut Volume, kept: &[KeptData]) {
     let missing = contents.merge(kept);
     if volume.owner != Owner::Slot && contents.listing == Listing::Known {
         for copy in &mut contents.copies {
-            if copy.custody == Custody::Unsaved && !awaited.contains(&copy.cluster_id) {
+            if copy.custody == Custody::Unsaved
+                && !unsaved_clusters.contains(&copy.cluster_id)
+            {
                 // The copy is superseded by the remaining voters, unless a safety backup has
                 // replaced those voters before this first report.
                 let mut unreported = missing.iter().filter(|other| other.found.is_none());
@@ -326,10 +328,10 @@ impl PersistedState {
         successor: ClusterId,
     ) {
         // Record a reseed only once, since a later report may describe the copy on another disk.
-        let is_first = |replaced: &&ReplacedCluster| {
+        let is_unrecorded = |replaced: &&ReplacedCluster| {
             replaced.cluster_id == source.cluster_id && replaced.secured.is_none()
         };
-        let Some(replaced) = self.replaced.iter().find(is_first) else {
+        let Some(replaced) = self.replaced.iter().find(is_unrecorded) else {
             return;
         };
         let mut sources = self.copies_of(replaced).sources().into_iter();

@@ -111,11 +111,11 @@ impl PersistedState {
     /// Replaces this state with `found`, which an adoption has reconstructed. The target, the CAs
     /// and the operations of this state are kept.
     pub(crate) fn adopt(&mut self, found: PersistedState) {
-        let own = std::mem::replace(self, found);
-        self.target = own.target;
-        self.previous_targets = own.previous_targets;
-        self.authority = own.authority;
-        self.operations = own.operations;
+        let previous = std::mem::replace(self, found);
+        self.target = previous.target;
+        self.previous_targets = previous.previous_targets;
+        self.authority = previous.authority;
+        self.operations = previous.operations;
     }
 
     /// Records an operator's permission to adopt a minority of the volumes. See
@@ -136,8 +136,8 @@ impl PersistedState {
         self.shown_as_left.clear();
     }
 
-    pub(crate) fn record_snapshot(&mut self, taken: SnapshotTaken) {
-        self.snapshot = Some(taken);
+    pub(crate) fn record_snapshot(&mut self, snapshot: SnapshotTaken) {
+        self.snapshot = Some(snapshot);
     }
 
     pub(crate) fn record_authentication(&mut self, is_enabled: bool) {

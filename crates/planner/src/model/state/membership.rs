@@ -182,15 +182,15 @@ impl Slot {
     /// Whether the address of the member's host differs from the address in its peer URL, which the
     /// other members use.
     pub fn has_moved(&self) -> bool {
-        let known = self.membership.enrolled().and_then(|enrolled| {
-            let (_, known) = enrolled.peer_url.split_once("://")?;
-            Some(known.rsplit_once(':')?.0)
+        let peer_host = self.membership.enrolled().and_then(|enrolled| {
+            let (_, host_and_port) = enrolled.peer_url.split_once("://")?;
+            Some(host_and_port.rsplit_once(':')?.0)
         });
-        let (Some(known), Some(placement)) = (known, self.placement()) else {
+        let (Some(peer_host), Some(placement)) = (peer_host, self.placement()) else {
             return false;
         };
         let address = placement.address.as_str();
-        !address.is_empty() && known != address
+        !address.is_empty() && peer_host != address
     }
 
     /// Returns the latest position that the current member's WAL is known to have reached.

@@ -323,13 +323,13 @@ impl Operations {
     /// than others, but their numbers are limited too, so that a script that repeats a stuck
     /// command cannot grow the state without bound.
     fn drop_oldest(&mut self) {
-        let newest = |count, is_wanted: fn(&Operation) -> bool| {
-            let wanted = self
+        let newest = |count, is_included: fn(&Operation) -> bool| {
+            let included = self
                 .0
                 .iter()
                 .rev()
-                .filter(move |operation| is_wanted(operation));
-            wanted.take(count).map(|operation| operation.id)
+                .filter(move |operation| is_included(operation));
+            included.take(count).map(|operation| operation.id)
         };
         let kept: BTreeSet<OperationId> = newest(MAX_OPERATIONS, |_| true)
             .chain(newest(MAX_OPERATIONS, |operation| operation.end.is_none()))
