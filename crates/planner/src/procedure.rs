@@ -53,9 +53,9 @@ pub(crate) trait Procedure {
 
     /// Runs the last step before a pod's restart, and decides whether the pod restarts, moves or
     /// waits.
-    fn prepare(&self, draft: &mut Draft<'_>, index: SlotName) -> PodAction {
+    fn prepare(&self, draft: &mut Draft<'_>, pod: SlotName) -> PodAction {
         let launch_config =
-            self.launch_config(draft.model, &draft.state, draft.slot(index));
+            self.launch_config(draft.model, &draft.state, draft.slot(pod));
         PodAction::Restart(launch_config.map(Box::new))
     }
 

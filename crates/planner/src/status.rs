@@ -76,8 +76,9 @@ pub fn status(model: &Model, facts: &SchedulerFacts) -> StatusReport {
     let waiting = with_operations(model, &facts.waiting);
     let plans = plans::plans(model, &waiting);
     let input = Input::new(model, facts, &waiting, &plans);
-    let found = checks::run(&input);
-    let conditions = advice::complete(&input, explanations::apply(&input, &found));
+    let raw_conditions = checks::run(&input);
+    let conditions =
+        advice::complete(&input, explanations::apply(&input, &raw_conditions));
     let waiting_pods = facts.waiting.keys();
     StatusReport {
         verdict: Verdict::of(&conditions),
@@ -99,8 +100,8 @@ fn with_operations(
     model: &Assessment<'_>,
     waiting: &BTreeMap<SlotName, WaitingReason>,
 ) -> BTreeMap<SlotName, WaitingReason> {
-    let mut named = waiting.clone();
-    for (pod, reason) in &mut named {
+    let mut reasons = waiting.clone();
+    for (pod, reason) in &mut reasons {
         if let Some(operation) = blocking::of_wait(model, *pod, reason) {
             *reason = WaitingReason::BehindOperation {
                 reason: Box::new(reason.clone()),
@@ -108,7 +109,7 @@ fn with_operations(
             };
         }
     }
-    named
+    reasons
 }
 
 impl StatusReport {

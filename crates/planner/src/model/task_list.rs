@@ -96,13 +96,13 @@ impl TaskListCache {
         self.mark_outdated(now);
     }
 
-    /// Stores the result of a task list query that was sent at `asked_at`.
-    pub(crate) fn record(&mut self, list: TaskList, asked_at: Timestamp) {
+    /// Stores the result of a task list query that was sent at `requested_at`.
+    pub(crate) fn record(&mut self, list: TaskList, requested_at: Timestamp) {
         self.outdated
-            .take_if(|(_, last)| *last <= asked_at || list == TaskList::Unavailable);
-        (self.list, self.listed_at) = (list, asked_at);
+            .take_if(|(_, last)| *last <= requested_at || list == TaskList::Unavailable);
+        (self.list, self.listed_at) = (list, requested_at);
         if self.list == TaskList::Pending {
-            self.mark_outdated(asked_at);
+            self.mark_outdated(requested_at);
         }
     }
 

@@ -36,20 +36,20 @@ pub fn steps_before(
     to: EtcdVersion,
     bundled: &[EtcdVersion],
 ) -> Result<Vec<EtcdVersion>, MissingStep> {
-    let newest_from = |first: EtcdVersion| {
-        let of_minor = bundled
+    let newest_patch_at_least = |first: EtcdVersion| {
+        let same_minor = bundled
             .iter()
             .copied()
             .filter(|version| version.has_same_minor(first));
-        of_minor.max().filter(|version| *version >= first)
+        same_minor.max().filter(|version| *version >= first)
     };
     let step = match versions::judge(running, to) {
         Err(VersionRefusal::SkipsMinor { .. }) => {
             let minor = EtcdVersion::new(to.major, to.minor - 1, 0);
-            newest_from(minor).ok_or(MissingStep::Minor(minor))?
+            newest_patch_at_least(minor).ok_or(MissingStep::Minor(minor))?
         }
         Err(VersionRefusal::PatchFirst { first, .. }) if first < to => {
-            newest_from(first).ok_or(MissingStep::Patch(first))?
+            newest_patch_at_least(first).ok_or(MissingStep::Patch(first))?
         }
         Ok(_) | Err(_) => return Ok(Vec::new()),
     };
@@ -121,7 +121,7 @@ impl Model {
         let steps = self
             .target
             .all_programs()
-            .filter_map(|programs| programs.version);
+            .filter_map(|binaries| binaries.version);
         let mut path: Vec<EtcdVersion> =
             self.state.oldest_etcd().into_iter().chain(steps).collect();
         path.dedup();
@@ -149,11 +149,11 @@ impl Model {
     /// Whether the current upgrade step can be skipped: a member already runs the etcd of a later
     /// step, or no member is left whose data would need this step.
     fn can_skip_current_step(&self) -> bool {
-        let is_later = |programs: &Programs| {
+        let is_later = |binaries: &Programs| {
             self.target
                 .later_programs
                 .iter()
-                .any(|later| later.has_same_etcd(programs))
+                .any(|later| later.has_same_etcd(binaries))
         };
         let mut configs = self.state.launch_configs_in_use().peekable();
         configs.peek().is_none() || configs.any(|config| is_later(&config.program))

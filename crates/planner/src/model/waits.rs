@@ -10,6 +10,7 @@ use super::time::Timestamp;
 
 pub(crate) type Waits = BTreeMap<Subject, Wait>;
 
+/// How long one subject (the service, a pod or a plan) has waited without progress.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Wait {
     /// The time spent waiting for each reason. It accumulates, so reasons that alternate still
@@ -30,6 +31,7 @@ pub(crate) struct Wait {
 pub(crate) struct ProgressMark {
     /// The number of restores so far.
     pub(crate) restores: u32,
+    /// The slot generation in which the member last served.
     pub(crate) served_in: Option<PodGeneration>,
     /// The applied index of a member that is catching up or, if it does not respond yet, the bytes
     /// of data that it has received.
@@ -38,6 +40,7 @@ pub(crate) struct ProgressMark {
     pub(crate) transferred_percent: u64,
 }
 
+/// A waiting reason that has passed its deadline.
 #[derive(Clone, Debug)]
 pub(crate) struct Overdue {
     pub(crate) code: Code,

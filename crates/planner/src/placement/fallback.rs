@@ -30,9 +30,9 @@ pub(super) fn candidates<'m>(
         return vec![target];
     }
     let failure = state.failed_update(&model.target_id);
-    let is_lost =
+    let has_lost_member =
         slot.is_deployed() && !slot.votes() && !state.slots().has(pod.leaving());
-    if failure.is_none() && !is_lost {
+    if failure.is_none() && !has_lost_member {
         return vec![target];
     }
     let Some(previous) = previous_placement(model, state, pod) else {

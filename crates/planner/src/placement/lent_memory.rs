@@ -24,45 +24,45 @@ const RESERVE_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// then tried without extra memory, and reports again how much it needs.
 pub(crate) fn lend(
     draft: &mut Draft<'_>,
-    index: SlotName,
+    pod: SlotName,
     offer_id: &OfferId,
 ) -> Option<Megabytes> {
-    let slot = draft.slot(index);
+    let slot = draft.slot(pod);
     let end = slot.last_end().map(|end| end.kind);
     let Some(EndKind::TooLittleMemory { needed }) = end else {
         return Some(Megabytes(0));
     };
     let placement = slot.placement().cloned()?;
-    let usual = placement.needs_of_next_launch();
+    let usual_needs = placement.needs_of_next_launch();
     // A larger `node.mem` in the target applies at once. The update itself cannot apply it, because
     // an update proceeds only while the members are healthy.
-    let wanted = needed.unwrap_or_default().max(draft.model.target.needs.mem);
-    let lent = Megabytes(wanted.0.saturating_sub(usual.mem.0));
+    let required_mem = needed.unwrap_or_default().max(draft.model.target.needs.mem);
+    let lent = Megabytes(required_mem.0.saturating_sub(usual_needs.mem.0));
     let offer = draft.model.observed.offers.get(offer_id)?;
-    let seen = RoomSeen::of(offer, &placement)?;
-    let all = Bundle {
-        mem: Megabytes(usual.total_mem().0 + lent.0),
+    let offered = RoomSeen::of(offer, &placement)?;
+    let required_resources = Bundle {
+        mem: Megabytes(usual_needs.total_mem().0 + lent.0),
         ..Bundle::default()
     };
-    let lacking = all.without(&seen.reserved);
+    let lacking = required_resources.without(&offered.reserved);
     if lacking.is_empty() {
         return Some(lent);
     }
-    if !seen.free.covers(&lacking) {
+    if !offered.free.covers(&lacking) {
         return Some(Megabytes(0));
     }
-    if draft.waits_to_retry(index, OperationKind::Grow) {
+    if draft.waits_to_retry(pod, OperationKind::Grow) {
         return None;
     }
     let (hostname, wanted) = (placement.hostname.clone(), lacking.to_string());
-    draft.wait(index, WaitingReason::Growing { hostname, wanted });
-    reserving::reserve_more(draft, index, offer, placement, lacking);
+    draft.wait(pod, WaitingReason::Growing { hostname, wanted });
+    reserving::reserve_more(draft, pod, offer, placement, lacking);
     let now = draft.now();
-    surplus::set_surplus_since(draft, index, Some(now));
+    surplus::set_surplus_since(draft, pod, Some(now));
     // Delay the next attempt, because Mesos may drop the reservation request and immediately offer
     // the same resources again.
     draft
-        .slot_mut(index)
+        .slot_mut(pod)
         .delay_launch(now.plus(RESERVE_RETRY_DELAY));
     None
 }

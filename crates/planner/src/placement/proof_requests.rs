@@ -51,10 +51,10 @@ fn request(
     model: &Model,
     volume: &Volume,
     copy: &DataCopy,
-    earlier: Option<ProofRequest>,
+    earlier_request: Option<ProofRequest>,
 ) -> Option<ProofRequest> {
     let now = model.clock;
-    let (subject, is_within_reach) = match volume.owner() {
+    let (subject, is_offered_or_reported) = match volume.owner() {
         Owner::Slot => (
             Subject::Copy(volume, copy),
             is_reported(model, volume, copy),
@@ -71,20 +71,20 @@ fn request(
     ) {
         return None;
     }
-    if is_within_reach {
-        let since = earlier.map_or(now, |request| request.since);
+    if is_offered_or_reported {
+        let since = earlier_request.map_or(now, |request| request.since);
         return Some(ProofRequest {
             since,
             renewed_at: now,
         });
     }
 
-    let earlier = earlier?;
+    let earlier_request = earlier_request?;
     let expects_offer = volume.is_unowned()
-        && now.since(earlier.renewed_at) < MAX_OFFER_GAP
+        && now.since(earlier_request.renewed_at) < MAX_OFFER_GAP
         && !model.inventory.destroyed.contains(volume.id())
         && !quorum_loss::is_agent_lost(model, &volume.placement().agent_id);
-    expects_offer.then_some(earlier)
+    expects_offer.then_some(earlier_request)
 }
 
 /// Whether a current offer contains the volume itself, and not only its reservation.

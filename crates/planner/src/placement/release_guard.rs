@@ -191,8 +191,10 @@ pub(crate) enum ReleaseBlocker {
     InUse,
     /// The pod has left the volume, but still retains it.
     Retained(Retention),
+    /// The volume's pod has a lost member that etcd still lists.
     StillMember,
     BeingSaved,
+    /// The safety backup of a replaced cluster is outstanding, and may need this data.
     SafetyBackup,
     NoQuorum,
     /// The backup catalog has not been checked for the copy's backup yet.
@@ -208,7 +210,9 @@ pub(crate) enum ReleaseBlocker {
     /// The copy is kept as a spare, because its backup exists only in the scheduler's sandbox.
     Spare,
     Unwritable,
+    /// The volume's contents have not been listed, so it may hold any data.
     Unread,
+    /// The copy is in no backup.
     Unsaved,
     /// The backup or the cluster that had the copy's writes is gone.
     SuccessorLost,
@@ -296,6 +300,7 @@ pub(crate) fn permit<'a>(
     Ok(ReleasePermit(subject))
 }
 
+/// Checks that a fresh listing of the backup store shows the copy's backup, if it relies on one.
 fn check_proof(
     volume: &Volume,
     copy: &DataCopy,
@@ -309,6 +314,8 @@ fn check_proof(
     }
 }
 
+/// Checks that no slot, pod, lost member or pending backup still needs the volume. Returns the
+/// volume's departure and the operator's decision about its data.
 fn check_claims<'a>(
     volume: &'a Volume,
     voters: &Voters,
@@ -325,6 +332,8 @@ fn check_claims<'a>(
     }
 }
 
+/// Checks that an unclaimed volume is writable, and that its data exists elsewhere or was
+/// discarded.
 fn check_data(
     volume: &Volume,
     departure: &Departure,

@@ -25,34 +25,34 @@ const NO_OFFER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Adds `amount` to a slot's reservation, using an offer from its agent.
 pub(crate) fn reserve_more(
     draft: &mut Draft<'_>,
-    index: SlotName,
+    pod: SlotName,
     offer: &Offer,
     placement: Placement,
     amount: Bundle,
 ) {
-    let more = OfferOperation::ReserveMore {
+    let operation = OfferOperation::ReserveMore {
         id: placement.grow_operation(draft.now()),
         placement: Box::new(placement),
         amount,
     };
-    draft.accept(index, offer, vec![more]);
+    draft.accept(pod, offer, vec![operation]);
 }
 
 /// Reserves again the resources, other than the volume, that a slot's reservation has lost, for
 /// example because somebody has unreserved them. The shortfall has to last for a while first,
 /// because a terminating executor returns its share with a delay.
-pub(crate) fn reserve_again(draft: &mut Draft<'_>, index: SlotName) {
+pub(crate) fn reserve_again(draft: &mut Draft<'_>, pod: SlotName) {
     let now = draft.now();
-    let has_lasted = draft.volume_seen(index).is_some_and(|seen| {
+    let has_shortfall_lasted = draft.volume_seen(pod).is_some_and(|seen| {
         seen.present && seen.offers > 1 && now.since(seen.since) >= NOT_RESERVED_AFTER
     });
-    let Some(placement) = draft.slot(index).placement().cloned() else {
+    let Some(placement) = draft.slot(pod).placement().cloned() else {
         return;
     };
-    if !has_lasted {
+    if !has_shortfall_lasted {
         return;
     }
-    if draft.waits_to_retry(index, OperationKind::Grow) {
+    if draft.waits_to_retry(pod, OperationKind::Grow) {
         return;
     }
     let offers = draft.untaken_offers();
@@ -64,10 +64,10 @@ pub(crate) fn reserve_again(draft: &mut Draft<'_>, index: SlotName) {
     let Some((offer, amount)) = found else {
         return;
     };
-    reserve_more(draft, index, offer, placement, amount);
+    reserve_more(draft, pod, offer, placement, amount);
     // Reset the observation of the volume, so that a refused request is retried only after the same
     // wait.
-    draft.see_volume(index, None);
+    draft.see_volume(pod, None);
 }
 
 /// Whether the slot has a pending request for more resources, whose result a launch has to wait
@@ -80,21 +80,21 @@ pub(crate) fn has_pending_request(slot: &Slot) -> bool {
 /// Checks the offers to see whether requested resources have been reserved, and drops the requests
 /// that are no longer wanted.
 pub(crate) fn check_reservation_requests(draft: &mut Draft<'_>) {
-    for index in draft.slot_names() {
-        let slot = draft.slot(index);
-        let wanted = wanted(draft.model, slot);
+    for pod in draft.slot_names() {
+        let slot = draft.slot(pod);
+        let wanted_needs = wanted(draft.model, slot);
         let Some(resize) = slot.placement().and_then(|at| at.resize.clone()) else {
             continue;
         };
         if resize.stage == ResizeStage::AtNextLaunch {
             continue;
         }
-        if wanted != Some(resize.to) {
-            set_resize(draft, index, None);
-        } else if let ResizeStage::Asked(asked) = resize.stage
-            && !draft.accept_in_flight(index)
+        if wanted_needs != Some(resize.to) {
+            set_resize(draft, pod, None);
+        } else if let ResizeStage::Asked(requested_at) = resize.stage
+            && !draft.accept_in_flight(pod)
         {
-            check_request(draft, index, &resize, asked);
+            check_request(draft, pod, &resize, requested_at);
         } else if let ResizeStage::Refused { until, .. } = resize.stage
             && until > draft.now()
         {
@@ -105,61 +105,61 @@ pub(crate) fn check_reservation_requests(draft: &mut Draft<'_>) {
 
 fn check_request(
     draft: &mut Draft<'_>,
-    index: SlotName,
+    pod: SlotName,
     resize: &Resize,
-    asked: Timestamp,
+    requested_at: Timestamp,
 ) {
-    let slot = draft.slot(index);
+    let slot = draft.slot(pod);
     let Some(placement) = slot.placement() else {
         return;
     };
     let lacking = lacking(placement, &resize.to);
-    let mut newest = None;
+    let mut newest_offer_at = None;
     for offer in draft.untaken_offers() {
-        let Some(seen) = RoomSeen::of(offer, placement) else {
+        let Some(offered) = RoomSeen::of(offer, placement) else {
             continue;
         };
-        if extra(slot, &seen.reserved, seen.has_volume).covers(&lacking) {
+        if extra(slot, &offered.reserved, offered.has_volume).covers(&lacking) {
             let resize = Resize::new(resize.to, ResizeStage::Reserved);
-            set_resize(draft, index, Some(resize));
+            set_resize(draft, pod, Some(resize));
             return;
         }
         // While a task is terminating, offers show only a part of its reservation.
-        let shows_whole_reservation = slot.runs() || seen.has_volume;
-        if shows_whole_reservation && offer.received > asked {
-            newest = newest.max(Some(offer.received));
+        let shows_whole_reservation = slot.runs() || offered.has_volume;
+        if shows_whole_reservation && offer.received > requested_at {
+            newest_offer_at = newest_offer_at.max(Some(offer.received));
         }
     }
-    let missing_since = resize.missing_since.or(newest);
+    let missing_since = resize.missing_since.or(newest_offer_at);
     if resize.missing_since != missing_since {
         let resize = Resize {
             missing_since,
             ..resize.clone()
         };
-        set_resize(draft, index, Some(resize));
+        set_resize(draft, pod, Some(resize));
     }
-    if let (Some(since), Some(newest)) = (missing_since, newest)
-        && newest.since(since) >= NOT_RESERVED_AFTER
+    if let (Some(since), Some(newest_offer_at)) = (missing_since, newest_offer_at)
+        && newest_offer_at.since(since) >= NOT_RESERVED_AFTER
     {
         let session = draft.model.session();
-        if session.is_some_and(|session| asked < session.since) {
+        if session.is_some_and(|session| requested_at < session.since) {
             // The scheduler may have crashed before the request reached Mesos, so it is
             // sent again.
-            set_resize(draft, index, None);
+            set_resize(draft, pod, None);
         } else {
-            refuse(draft, index, Cause::ResourcesNotReserved);
+            refuse(draft, pod, Cause::ResourcesNotReserved);
         }
-    } else if draft.now().since(asked) >= NO_OFFER_TIMEOUT {
-        refuse(draft, index, Cause::ResourcesNotOffered);
+    } else if draft.now().since(requested_at) >= NO_OFFER_TIMEOUT {
+        refuse(draft, pod, Cause::ResourcesNotOffered);
     } else {
-        draft.wake_at(asked.plus(NO_OFFER_TIMEOUT));
+        draft.wake_at(requested_at.plus(NO_OFFER_TIMEOUT));
     }
 }
 
 /// Whether offers of the pod's agent are needed to see its free or reserved resources.
-pub(crate) fn needs_capacity_offers(draft: &Draft<'_>, index: SlotName) -> bool {
+pub(crate) fn needs_capacity_offers(draft: &Draft<'_>, pod: SlotName) -> bool {
     let waits_for_capacity = matches!(
-        draft.waiting.get(&index),
+        draft.waiting.get(&pod),
         Some(
             WaitingReason::NoRoomToGrow { .. }
                 | WaitingReason::CannotGrowOrMove { .. }
@@ -170,9 +170,9 @@ pub(crate) fn needs_capacity_offers(draft: &Draft<'_>, index: SlotName) -> bool 
                 | WaitingReason::Growing { .. }
         )
     );
-    let failure = draft.slot(index).update_failure();
+    let failure = draft.slot(pod).update_failure();
     let lacks_agent = failure.is_some_and(|failure| {
         failure.target == draft.model.target_id && failure.lacks_agent()
     });
-    waits_for_capacity || lacks_agent || has_pending_request(draft.slot(index))
+    waits_for_capacity || lacks_agent || has_pending_request(draft.slot(pod))
 }

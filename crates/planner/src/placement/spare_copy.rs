@@ -28,7 +28,7 @@ const MARGIN_BYTES: u64 = 512 << 20;
 /// Returns the spare copy and the ID of its volume, or `None` if no copy needs to be kept.
 pub(super) fn find(model: &Model) -> Option<(&ReservationId, KeptData)> {
     let state = &model.state;
-    let newest = state.replaced().last()?;
+    let newest_replaced = state.replaced().last()?;
     let mut candidates = Vec::new();
     for (pod, slot) in state.slots().iter() {
         let Some(volume) = slot.volume() else {
@@ -36,7 +36,7 @@ pub(super) fn find(model: &Model) -> Option<(&ReservationId, KeptData)> {
         };
         for copy in &volume.contents().copies {
             let is_reported =
-                copy.cluster_id == newest.cluster_id && copy.found.is_some();
+                copy.cluster_id == newest_replaced.cluster_id && copy.found.is_some();
             if is_reported
                 && has_pinned_backup_in_sandbox(model, copy)
                 && !needs_space(model, pod)

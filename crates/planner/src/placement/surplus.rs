@@ -19,23 +19,25 @@ const SURPLUS_TIMEOUT: Duration = Duration::from_secs(300);
 /// Unreserves resources that are reserved for members but not used. While a member's task runs,
 /// offers contain exactly the unused part of its reservation.
 pub(crate) fn release_surplus(draft: &mut Draft<'_>) {
-    for index in draft.slot_names() {
-        let Some(since) = runs_as_recorded_since(draft, index) else {
+    for pod in draft.slot_names() {
+        let Some(running_since) = runs_as_recorded_since(draft, pod) else {
             continue;
         };
         if draft
-            .backs_off(Call::Operation(index, OperationKind::Shrink))
+            .backs_off(Call::Operation(pod, OperationKind::Shrink))
             .is_some()
         {
             continue;
         }
-        let Some(placement) = draft.slot(index).placement() else {
+        let Some(placement) = draft.slot(pod).placement() else {
             continue;
         };
         let offers = draft.untaken_offers();
         let mut relevant_offers: Vec<&Offer> = offers
             .into_iter()
-            .filter(|offer| placement.would_be_in(offer) && offer.received > since)
+            .filter(|offer| {
+                placement.would_be_in(offer) && offer.received > running_since
+            })
             .collect();
         relevant_offers.retain(|offer| {
             let reserved = offer.reserved.get(&placement.reservation_id);
@@ -49,21 +51,23 @@ pub(crate) fn release_surplus(draft: &mut Draft<'_>) {
         });
         let now = draft.now();
         if let Some((offer, amount)) = surplus {
-            let less = OfferOperation::UnreserveSurplus {
+            let operation = OfferOperation::UnreserveSurplus {
                 id: placement.shrink_operation(now),
                 placement: Box::new(placement.clone()),
                 amount,
             };
-            draft.accept(index, offer, vec![less]);
-            set_surplus_since(draft, index, Some(now));
+            draft.accept(pod, offer, vec![operation]);
+            set_surplus_since(draft, pod, Some(now));
         } else if let Some(over_since) = placement.over_since {
             // Offers do not show the surplus while etcd is crashing, so only the time since the
             // task has been running counts.
-            let watched_since = over_since.max(since);
-            let newest = relevant_offers.iter().map(|offer| offer.received).max();
-            let is_gone = newest.is_some_and(|newest| newest > watched_since);
+            let watched_since = over_since.max(running_since);
+            let newest_offer_at =
+                relevant_offers.iter().map(|offer| offer.received).max();
+            let is_gone = newest_offer_at
+                .is_some_and(|newest_offer_at| newest_offer_at > watched_since);
             if is_gone || now.since(watched_since) >= SURPLUS_TIMEOUT {
-                set_surplus_since(draft, index, None);
+                set_surplus_since(draft, pod, None);
             } else {
                 draft.wake_at(watched_since.plus(SURPLUS_TIMEOUT));
             }
@@ -71,12 +75,13 @@ pub(crate) fn release_surplus(draft: &mut Draft<'_>) {
     }
 }
 
+/// Sets or clears the time since which the slot's reservation is expected to have a surplus.
 pub(crate) fn set_surplus_since(
     draft: &mut Draft<'_>,
-    index: SlotName,
+    pod: SlotName,
     since: Option<Timestamp>,
 ) {
-    if let Some(placement) = draft.slot_mut(index).placement_mut() {
+    if let Some(placement) = draft.slot_mut(pod).placement_mut() {
         placement.over_since = since;
     }
 }
@@ -84,27 +89,27 @@ pub(crate) fn set_surplus_since(
 /// Returns since when a member's task is known to run with the resources recorded in the persisted
 /// state. Returns `None` if the task is not running, or while other work may change its
 /// reservation.
-fn runs_as_recorded_since(draft: &Draft<'_>, index: SlotName) -> Option<Timestamp> {
-    let slot = draft.slot(index);
+fn runs_as_recorded_since(draft: &Draft<'_>, pod: SlotName) -> Option<Timestamp> {
+    let slot = draft.slot(pod);
     let launch = slot.running()?;
-    let seen = draft.model.task(index)?;
-    let is_busy = draft.accept_in_flight(index)
-        || draft.accepts.contains_key(&index)
+    let task = draft.model.task(pod)?;
+    let is_busy = draft.accept_in_flight(pod)
+        || draft.accepts.contains_key(&pod)
         || slot.updating().is_some()
         || launch.stop_asked.is_some();
-    let is_up = matches!(seen.state, TaskState::Starting | TaskState::Running);
+    let is_up = matches!(task.state, TaskState::Starting | TaskState::Running);
     let resize = slot.placement()?.resize.as_ref();
-    let is_resized =
+    let is_resizing =
         resize.is_some_and(|resize| !matches!(resize.stage, ResizeStage::Refused { .. }));
-    if !is_up || is_busy || is_resized {
+    if !is_up || is_busy || is_resizing {
         return None;
     }
-    Some(seen.at.max(launch.issued))
+    Some(task.at.max(launch.issued))
 }
 
 /// Whether the scheduler needs offers in order to release a surplus of the slot's reservation.
-pub(crate) fn needs_surplus_offers(draft: &Draft<'_>, index: SlotName) -> bool {
-    let placement = draft.slot(index).placement();
+pub(crate) fn needs_surplus_offers(draft: &Draft<'_>, pod: SlotName) -> bool {
+    let placement = draft.slot(pod).placement();
     placement.is_some_and(|placement| placement.over_since.is_some())
-        && runs_as_recorded_since(draft, index).is_some()
+        && runs_as_recorded_since(draft, pod).is_some()
 }

@@ -16,11 +16,11 @@ use crate::waiting::WaitingReason;
 /// no task uses it, and in a separate ACCEPT. Returns false if nothing has to be resized.
 pub(crate) fn resize_volume(
     draft: &mut Draft<'_>,
-    index: SlotName,
+    pod: SlotName,
     offer_id: &OfferId,
 ) -> bool {
     let offer = draft.model.observed.offers.get(offer_id);
-    let placement = draft.slot(index).placement().cloned();
+    let placement = draft.slot(pod).placement().cloned();
     let (Some(offer), Some(placement)) = (offer, placement) else {
         return false;
     };
@@ -29,29 +29,30 @@ pub(crate) fn resize_volume(
     let (Some(reserved), Some(size)) = (reserved, size) else {
         return false;
     };
-    let to = placement.needs_of_next_launch();
-    if !draft.model.resizes_volume(&placement) || size == to.volume {
+    let next_needs = placement.needs_of_next_launch();
+    if !draft.model.resizes_volume(&placement) || size == next_needs.volume {
         return false;
     }
-    let (now, by) = (draft.now(), Megabytes(size.0.abs_diff(to.volume.0)));
-    let addition = placement.of_volumes_disk(by);
+    let (now, size_difference) =
+        (draft.now(), Megabytes(size.0.abs_diff(next_needs.volume.0)));
+    let addition = placement.of_volumes_disk(size_difference);
     let is_addition_reserved = reserved.resources.covers(&Bundle {
-        disk: Megabytes(to.executor_disk.0 + addition.disk.0),
+        disk: Megabytes(next_needs.executor_disk.0 + addition.disk.0),
         ..addition
     });
     let first_attempt_at = placement.resize.as_ref().and_then(|it| it.missing_since);
     if !placement.next_launch_resizes() {
         // The volume has an unexpected size, because a resize that was given up succeeded later.
         // Record the actual size.
-        if let Some(placement) = draft.slot_mut(index).placement_mut() {
+        if let Some(placement) = draft.slot_mut(pod).placement_mut() {
             placement.needs.volume = size;
         }
         return false;
     }
-    let is_late = first_attempt_at
+    let has_timed_out = first_attempt_at
         .is_some_and(|since| offer.received.since(since) >= NOT_RESERVED_AFTER);
     let hostname = placement.hostname.clone();
-    let call = Call::Operation(index, OperationKind::ResizeVolume);
+    let call = Call::Operation(pod, OperationKind::ResizeVolume);
     let refusal = draft
         .model
         .retries
@@ -59,28 +60,30 @@ pub(crate) fn resize_volume(
         .map(|refusal| refusal.reason.clone());
     let reason = WaitingReason::ResizingVolume {
         hostname,
-        size: to.volume,
+        size: next_needs.volume,
     };
-    draft.wait(index, reason);
-    let lacks_disk_to_grow = to.volume > size && !is_addition_reserved;
-    if is_late || lacks_disk_to_grow {
-        note_missing(draft, index, offer.received);
-        if is_late {
+    draft.wait(pod, reason);
+    let lacks_disk_to_grow = next_needs.volume > size && !is_addition_reserved;
+    if has_timed_out || lacks_disk_to_grow {
+        note_missing(draft, pod, offer.received);
+        if has_timed_out {
             // Record the resize as failed, because another attempt would only stop the member again
             // without success.
             let why = Cause::VolumeNotResized {
-                size: to.volume,
+                size: next_needs.volume,
                 refusal,
             };
-            draft.failed_resizes.push((index, why));
+            draft.failed_resizes.push((pod, why));
         }
         return true;
     }
     if draft.backs_off(call).is_some() {
         return true;
     }
-    let place = draft.slot_mut(index).placement_mut();
-    if let Some(resize) = place.and_then(|place| place.resize.as_mut()) {
+    let slot_placement = draft.slot_mut(pod).placement_mut();
+    if let Some(resize) =
+        slot_placement.and_then(|slot_placement| slot_placement.resize.as_mut())
+    {
         resize.missing_since.get_or_insert(offer.received);
     }
     let operation = OfferOperation::ResizeVolume {
@@ -92,8 +95,8 @@ pub(crate) fn resize_volume(
             },
             ..placement.clone()
         }),
-        to: to.volume,
+        to: next_needs.volume,
     };
-    draft.accept(index, offer, vec![operation]);
+    draft.accept(pod, offer, vec![operation]);
     true
 }

@@ -19,18 +19,18 @@ use crate::waiting::WaitingReason;
 /// restarted member to settle.
 pub(crate) fn begin_while_settling(draft: &mut Draft<'_>, pod: SlotName) {
     let (model, now) = (draft.model, draft.now());
-    let answering = quorum::voters(&draft.state)
+    let settling_starts = quorum::voters(&draft.state)
         .into_iter()
         .filter_map(|voter| quorum::settling_since(model, voter));
-    let Some(newest) = answering
+    let Some(last_settling_start) = settling_starts
         .max()
         .filter(|since| now.since(*since) < SETTLED_AFTER)
     else {
         return;
     };
-    draft.wake_at(newest.plus(SETTLED_AFTER));
+    draft.wake_at(last_settling_start.plus(SETTLED_AFTER));
     // By this time, the previously restarted member is back in the load balancers.
-    let begin = newest.plus(SETTLED_AFTER.saturating_sub(DRAIN_TIME));
+    let begin = last_settling_start.plus(SETTLED_AFTER.saturating_sub(DRAIN_TIME));
     if now < begin {
         draft.wake_at(begin);
     } else {
@@ -114,9 +114,9 @@ pub(crate) fn end_if_needed(draft: &mut Draft<'_>) {
 /// Drains a member from the load balancers, unless an earlier drain is still in effect. Returns
 /// whether the drain needs more time.
 pub(crate) fn drain(draft: &mut Draft<'_>, pod: SlotName) -> bool {
-    let drained = draft.model.seen(pod).drained;
+    let drained_at = draft.model.seen(pod).drained;
     let is_due =
-        drained.is_none_or(|since| draft.now().since(since) >= DRAIN_EXPIRES_AFTER);
+        drained_at.is_none_or(|since| draft.now().since(since) >= DRAIN_EXPIRES_AFTER);
     let launch = match draft.model.running(pod) {
         Some(launch) if is_due => launch,
         _ => return is_in_progress(draft, pod),

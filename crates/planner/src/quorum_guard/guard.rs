@@ -126,12 +126,12 @@ pub(crate) fn request_removal_permit(
     }
     // A pod in the middle of a replacement has two voters but will keep only one, so each such pair
     // needs one extra voter in the count.
-    let pairs = slots.iter().filter(|(name, old)| {
+    let handover_pairs = slots.iter().filter(|(name, old)| {
         name.is_leaving() && old.votes() && draft.status(old.pod().slot()).is_serving()
     });
     if serves
         && !target.wants(pod)
-        && others < usize::from(target.members) + pairs.count()
+        && others < usize::from(target.members) + handover_pairs.count()
         && let Some(missing) = draft.wanted_pods().find(|pod| {
             !draft.slot(*pod).votes() || quorum::is_going_down(&draft.state, *pod)
         })
@@ -158,14 +158,14 @@ impl Witnesses {
             .observed
             .membership_asked
             .map(|asked| asked.plus(member_list::SETTLED_AFTER));
-        let has_shown = self == Witnesses::AlsoExecutors
+        let is_result_observed = self == Witnesses::AlsoExecutors
             && !member_list::change_in_flight(model)
             && model
                 .observed
                 .slots
                 .values()
                 .any(|seen| seen.silent_since() > settled_at);
-        member_list::is_changing(model) && !has_shown
+        member_list::is_changing(model) && !is_result_observed
     }
 
     fn see_serving(self, model: &Assessment<'_>, pod: SlotName) -> bool {
@@ -265,11 +265,11 @@ pub(super) fn request_permit(
 /// scheduler cannot connect to members with expired certificates, so an update that waited to see
 /// them serve would never begin.
 fn replaces_expired_certificate(draft: &Draft<'_>, pod: SlotName) -> bool {
-    let wanted = &draft.model.target.tuning.certificate;
+    let target_files = &draft.model.target.tuning.certificate;
     let has_other_files = draft
         .slot(pod)
         .launch_config()
-        .is_some_and(|config| config.tuning.certificate != *wanted);
+        .is_some_and(|config| config.tuning.certificate != *target_files);
     has_other_files && certificates::has_expired(draft.model, pod)
 }
 

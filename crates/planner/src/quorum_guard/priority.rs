@@ -14,6 +14,7 @@ pub(crate) enum Priority {
     Repair,
     /// A member of the pod is joining or leaving.
     InProgress,
+    /// The change has not begun, and repairs nothing.
     New,
 }
 

@@ -30,7 +30,7 @@ pub(crate) fn obstacle(
     if needs_signature && let Some(skew) = clocks::skew(model, pod) {
         return Some(WaitingReason::ClockSkew { skew });
     }
-    let next_files = match cause {
+    let next_certificate_files = match cause {
         StopCause::Restart => {
             launch_config.and_then(|next| next.tuning.certificate.clone())
         }
@@ -39,7 +39,7 @@ pub(crate) fn obstacle(
     };
     if let Some(error) = certificates::file_error(model, pod)
         && error.prevents_start
-        && next_files.as_ref() == Some(&error.files)
+        && next_certificate_files.as_ref() == Some(&error.files)
         && !is_unresponsive
     {
         let why = format!("etcd could not start again, since {}", error.cause);

@@ -140,7 +140,7 @@ fn advise_on_full_database(model: &Assessment<'_>, conditions: &mut [Condition])
     let is_unadvised = |condition: &Condition| {
         condition.code == Code::NoSpace && condition.remedies.is_empty()
     };
-    let Some(outage) = conditions.iter().position(is_unadvised) else {
+    let Some(outage_index) = conditions.iter().position(is_unadvised) else {
         return;
     };
     let Some(pod) = alarms::blocking_member(model) else {
@@ -149,13 +149,13 @@ fn advise_on_full_database(model: &Assessment<'_>, conditions: &mut [Condition])
     let mut remedies = vec![Remedy::manual(format!(
         "Writes depend on {pod}, which has to serve first"
     ))];
-    let mut of_pod = conditions
+    let mut pod_conditions = conditions
         .iter()
         .filter(|condition| condition.pod() == Some(pod));
-    if let Some(fault) = of_pod.find(|condition| condition.needs_operator()) {
+    if let Some(fault) = pod_conditions.find(|condition| condition.needs_operator()) {
         remedies.extend_from_slice(&fault.remedies);
     }
-    conditions[outage].remedies = remedies;
+    conditions[outage_index].remedies = remedies;
 }
 
 /// Makes sure that a service with a fault shows at least one actionable remedy. If no condition has

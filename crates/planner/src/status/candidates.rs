@@ -26,7 +26,7 @@ pub(crate) fn attach(model: &Model, mut outage: Condition) -> Condition {
             Action::Reseed { .. } | Action::Restore { .. } | Action::SaveVolume { .. }
         )
     });
-    let is_choice = is_recovery_advised
+    let must_operator_choose = is_recovery_advised
         || match model.state.lifecycle() {
             Lifecycle::AwaitingSource(_) => true,
             Lifecycle::Adopting => {
@@ -37,7 +37,7 @@ pub(crate) fn attach(model: &Model, mut outage: Condition) -> Condition {
         };
     for copy in copies_to_show(&ranking) {
         let mut row = describe(copy);
-        if is_choice {
+        if must_operator_choose {
             row.action = action(model, &ranking, copy);
         }
         outage.candidates.push(row);
@@ -50,25 +50,27 @@ pub(crate) fn attach(model: &Model, mut outage: Condition) -> Condition {
 /// later cluster, and by the best copy of each earlier cluster. Copies of unknown clusters that
 /// nobody has tried to read come last.
 fn copies_to_show(ranking: &Ranking) -> Vec<&KnownCopy> {
-    let newest = ranking.newest_readable().and_then(|copy| copy.cluster);
-    let (mut unknown, mut known) = (Vec::new(), Vec::new());
-    let mut earlier = BTreeSet::new();
+    let newest_cluster = ranking.newest_readable().and_then(|copy| copy.cluster);
+    let (mut unknown_cluster_copies, mut known_cluster_copies) = (Vec::new(), Vec::new());
+    let mut earlier_clusters = BTreeSet::new();
     for copy in ranking.iter().filter(|copy| !copy.is_empty()) {
         let Some(cluster) = copy.cluster else {
-            unknown.push(copy);
+            unknown_cluster_copies.push(copy);
             continue;
         };
-        let is_earlier = newest.is_some_and(|newest| ranking.is_later(newest, cluster));
-        let is_best_of_earlier_cluster =
-            is_earlier && earlier.len() < MAX_EARLIER_CLUSTERS && earlier.insert(cluster);
+        let is_earlier = newest_cluster
+            .is_some_and(|newest_cluster| ranking.is_later(newest_cluster, cluster));
+        let is_best_of_earlier_cluster = is_earlier
+            && earlier_clusters.len() < MAX_EARLIER_CLUSTERS
+            && earlier_clusters.insert(cluster);
         if !is_earlier || is_best_of_earlier_cluster {
-            known.push(copy);
+            known_cluster_copies.push(copy);
         }
     }
-    let (idle, mut rows): (Vec<_>, Vec<_>) = unknown
+    let (unread_copies, mut rows): (Vec<_>, Vec<_>) = unknown_cluster_copies
         .into_iter()
         .partition(|copy| copy.access == Access::NotRead);
-    rows.extend(known.into_iter().chain(idle));
+    rows.extend(known_cluster_copies.into_iter().chain(unread_copies));
     rows
 }
 

@@ -94,9 +94,9 @@ const CHECKS: &[Check] = &[
 
 /// Returns what the checks find, the most urgent first. A fault that two checks find is listed once.
 pub(super) fn run(input: &Input<'_>) -> Vec<Condition> {
-    let mut found = Vec::new();
+    let mut conditions = Vec::new();
     for check in CHECKS {
-        found.extend(match (check, &input.facts.components) {
+        conditions.extend(match (check, &input.facts.components) {
             (Always(check), _) => check(input),
             (Trusted(check), _) if input.control.is_state_trusted() => check(input),
             (Managed(check), _) if input.control == Control::Managed => check(input),
@@ -104,13 +104,13 @@ pub(super) fn run(input: &Input<'_>) -> Vec<Condition> {
             _ => continue,
         });
     }
-    sort_by_urgency(&mut found);
-    found.dedup_by(|later, first| {
+    sort_by_urgency(&mut conditions);
+    conditions.dedup_by(|later, first| {
         later.is_current()
             && (later.code, &later.subject, &later.cause)
                 == (first.code, &first.subject, &first.cause)
     });
-    found
+    conditions
 }
 
 pub(super) fn sort_by_urgency(conditions: &mut [Condition]) {

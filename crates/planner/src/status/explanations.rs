@@ -110,31 +110,32 @@ const EXPLANATIONS: &[Explanation] = &[
 
 /// Applies `EXPLANATIONS` to each condition. Causes are looked up among all conditions that were
 /// found, so a hidden condition can still explain another.
-pub(super) fn apply(input: &Input<'_>, found: &[Condition]) -> Vec<Condition> {
-    found
+pub(super) fn apply(input: &Input<'_>, conditions: &[Condition]) -> Vec<Condition> {
+    conditions
         .iter()
-        .filter_map(|symptom| explain(input, found, symptom))
+        .filter_map(|symptom| explain(input, conditions, symptom))
         .collect()
 }
 
 fn explain(
     input: &Input<'_>,
-    found: &[Condition],
+    conditions: &[Condition],
     symptom: &Condition,
 ) -> Option<Condition> {
     let mut explained = symptom.clone();
-    for row in EXPLANATIONS
+    for explanation in EXPLANATIONS
         .iter()
-        .filter(|row| row.symptoms.contains(&symptom.code))
+        .filter(|explanation| explanation.symptoms.contains(&symptom.code))
     {
-        let mut causes = found
+        let mut causes = conditions
             .iter()
-            .filter(|cause| row.causes.contains(&cause.code));
-        let Some(cause) = causes.find(|cause| (row.applies)(input, cause, symptom))
+            .filter(|cause| explanation.causes.contains(&cause.code));
+        let Some(cause) =
+            causes.find(|cause| (explanation.applies)(input, cause, symptom))
         else {
             continue;
         };
-        match row.effect {
+        match explanation.effect {
             Effect::Hide => return None,
             Effect::UseRemedies => explained.remedies.clone_from(&cause.remedies),
             Effect::AddCause => {

@@ -40,6 +40,7 @@ pub(super) enum Control {
     Uninstalling,
     /// An operator has stopped the members, so their absence is no fault.
     Stopped,
+    /// The scheduler manages the members as usual.
     Managed,
 }
 
@@ -69,7 +70,7 @@ impl<'a> Input<'a> {
 impl Control {
     fn of(model: &Assessment<'_>, facts: &SchedulerFacts) -> Self {
         let state = &model.state;
-        let is_held = matches!(
+        let is_adoption_held = matches!(
             facts.service_waiting,
             Some(WaitingReason::NotAdopted { .. })
         );
@@ -80,7 +81,9 @@ impl Control {
         );
         if other_clusters::is_state_outdated(model) {
             Control::OutdatedState
-        } else if is_held && state.is_adopting() && model.inventory.needed_count.is_some()
+        } else if is_adoption_held
+            && state.is_adopting()
+            && model.inventory.needed_count.is_some()
         {
             Control::AdoptionHeld
         } else if may_have_members && !state.has_begun() {

@@ -149,14 +149,14 @@ impl<'a> ReplacedCopies<'a> {
     pub(crate) fn is_complete(&self, copy: &DataCopy) -> bool {
         // Leave out copies whose WAL has lost entries, since they do not show what their members
         // had acknowledged.
-        let whole = self.last_member_copies().filter(|copy| {
+        let intact_copies = self.last_member_copies().filter(|copy| {
             copy.found
                 .is_none_or(|found| found.log_end.index >= copy.origin.reached)
         });
-        let no_newer = whole
+        let no_newer = intact_copies
             .clone()
             .filter(|other| other.found.is_some() && other.rank() <= copy.rank());
-        no_newer.count() >= self.required_volume_count().min(whole.count())
+        no_newer.count() >= self.required_volume_count().min(intact_copies.count())
     }
 }
 
@@ -168,7 +168,7 @@ impl PersistedState {
     /// Returns the copies of a replaced cluster's data that its safety backup has to take into
     /// account.
     pub fn copies_of(&self, replaced: &ReplacedCluster) -> ReplacedCopies<'_> {
-        let all = self.volumes().flat_map(|volume| {
+        let all_copies = self.volumes().flat_map(|volume| {
             volume
                 .contents
                 .copies
@@ -177,7 +177,7 @@ impl PersistedState {
         });
         ReplacedCopies {
             read_quorum: replaced.read_quorum,
-            copies: all
+            copies: all_copies
                 .filter(|(volume, copy)| replaced.counts(volume, copy))
                 .collect(),
         }

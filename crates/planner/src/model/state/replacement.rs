@@ -71,6 +71,7 @@ impl fmt::Display for ReplaceCause {
 /// The flags of `pod replace`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplaceOptions {
+    /// Where the new member may be placed.
     pub place: NewPlace,
     /// Whether the old member leaves before the new one has joined.
     pub force: bool,

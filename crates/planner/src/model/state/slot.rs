@@ -23,12 +23,14 @@ pub struct Slot {
     pub(super) id: SlotId,
     pub(super) generation: PodGeneration,
     pub(super) volume: Option<Volume>,
+    /// Whether the pod's step in the `deploy` plan is complete.
     pub(super) deployed: bool,
     pub(super) down_since: Option<Timestamp>,
 
     pub(super) membership: Membership,
     /// The IDs of the slot's former members, which must never be used again.
     pub(super) superseded: BTreeSet<SupersededIdentity>,
+    /// How far the member's WAL is known to have reached.
     pub(super) reached: Option<WalHighWaterMark>,
 
     pub(super) launch: Option<Launch>,
@@ -168,9 +170,9 @@ impl Slot {
 
     /// Updates the flags of the slot's reservation with a closure. Does nothing if the slot has no
     /// reservation.
-    pub(crate) fn note(&mut self, note: impl FnOnce(&mut PlaceNotes)) {
+    pub(crate) fn note(&mut self, update: impl FnOnce(&mut PlaceNotes)) {
         if let Some(placement) = self.placement_mut() {
-            note(&mut placement.notes);
+            update(&mut placement.notes);
         }
     }
 
@@ -189,6 +191,7 @@ impl Slot {
         self.deployed |= self.restart.is_none();
     }
 
+    /// Marks the pod as not deployed, so that the `deploy` plan runs its step again.
     pub(crate) fn repeat_deployment(&mut self) {
         self.deployed = false;
     }

@@ -31,15 +31,15 @@ impl PersistedState {
     /// The order of the timestamps is kept, since it shows, for example, which members a rolling
     /// restart has reached.
     pub(crate) fn clamp_times(&mut self, now: Timestamp) {
-        let mut future = BTreeSet::new();
+        let mut future_times = BTreeSet::new();
         self.for_each_time(&mut |time, kind| {
             if kind == Past && *time > now {
-                future.insert(*time);
+                future_times.insert(*time);
             }
         });
         self.for_each_time(&mut |time, kind| match kind {
             Past if *time > now => {
-                let not_earlier = future.range(*time..).count() as u64;
+                let not_earlier = future_times.range(*time..).count() as u64;
                 *time = now.minus(Duration::from_millis(not_earlier));
             }
             Past => {}
@@ -140,12 +140,12 @@ fn visit_slot(slot: &mut Slot, visit: Visitor<'_>) {
 
 fn visit_volume(volume: &mut Volume, visit: Visitor<'_>) {
     visit_placement(&mut volume.placement, visit);
-    if let Some(left) = volume.departure_mut() {
+    if let Some(departure) = volume.departure_mut() {
         visit_past(
             [
-                Some(&mut left.since),
-                left.partial_since.as_mut(),
-                left.absent_since.as_mut(),
+                Some(&mut departure.since),
+                departure.partial_since.as_mut(),
+                departure.absent_since.as_mut(),
             ],
             visit,
         );

@@ -68,8 +68,10 @@ pub(crate) enum ClusterInput {
 pub(crate) struct RestoreRequest {
     pub(crate) by: Initiator,
     pub(crate) since: Timestamp,
+    /// The slots whose hosts the operator has declared to be off.
     pub(crate) fenced: Vec<SlotId>,
     pub(crate) deletes_old: bool,
+    /// Whether the restore may proceed without first saving the current data.
     pub(crate) without_saving: bool,
 }
 
@@ -86,26 +88,26 @@ impl RestoreRequest {
     }
 
     /// Turns the request into a restore. If it interrupts a restore that is between two clusters
-    /// (`overtaken`), it inherits that restore's rollback sources.
+    /// (`interrupted`), it inherits that restore's rollback sources.
     fn into_restore(
         self,
         number: u32,
-        what: String,
+        description: String,
         stage: RestoreStage,
-        overtaken: Option<&Restore>,
+        interrupted: Option<&Restore>,
     ) -> Restore {
         Restore {
-            what,
+            what: description,
             by: self.by,
             since: self.since,
             number,
             stage,
             deletes_old: self.deletes_old,
             without_saving: self.without_saving,
-            is_saved: overtaken.is_some_and(|overtaken| overtaken.is_saved),
+            is_saved: interrupted.is_some_and(|interrupted| interrupted.is_saved),
             fenced: self.fenced,
             error: None,
-            rollback_sources: overtaken
+            rollback_sources: interrupted
                 .map(|it| it.rollback_sources.clone())
                 .unwrap_or_default(),
             unchecked: None,
@@ -196,7 +198,7 @@ fn next_from_formed(
     use ClusterIdentity::{Adopting, Known};
     use ClusterInput as Input;
 
-    let staged = restore.clone().filter(Restore::is_under_way);
+    let staged_restore = restore.clone().filter(Restore::is_under_way);
     let restore = match (input, &mut identity) {
         (Input::Select(cluster), Adopting { selected, .. }) => {
             *selected = Some(cluster);
@@ -206,8 +208,8 @@ fn next_from_formed(
             identity = Known(Incarnation::adopted(cluster, now));
             // A pending restore fails, since it was requested only because there was no quorum.
             let why = "the cluster has regained its quorum".to_owned();
-            match staged {
-                Some(staged) => Some(staged.failed(why)),
+            match staged_restore {
+                Some(staged_restore) => Some(staged_restore.failed(why)),
                 None => restore,
             }
         }
@@ -217,18 +219,20 @@ fn next_from_formed(
         (Input::RequestReseed(name, member, request), _) => {
             Some(reseed(name, member, request, number, None))
         }
-        (Input::SourceChecked(source), _) => Some(staged?.checked(source)?),
-        (Input::SourceRejected(why), _) => match (staged?.rejected(why)?, &identity) {
-            ((restore, true), Known(cluster)) => {
-                let cluster = cluster.clone();
-                return Some(ClusterState::Joining { cluster, restore });
+        (Input::SourceChecked(source), _) => Some(staged_restore?.checked(source)?),
+        (Input::SourceRejected(why), _) => {
+            match (staged_restore?.rejected(why)?, &identity) {
+                ((restore, true), Known(cluster)) => {
+                    let cluster = cluster.clone();
+                    return Some(ClusterState::Joining { cluster, restore });
+                }
+                ((restore, _), _) => Some(restore),
             }
-            ((restore, _), _) => Some(restore),
-        },
-        (Input::CheckAgain, _) => Some(staged?.check_again()?),
-        (Input::Fail(why), _) => Some(staged?.failed(why)),
+        }
+        (Input::CheckAgain, _) => Some(staged_restore?.check_again()?),
+        (Input::Fail(why), _) => Some(staged_restore?.failed(why)),
         (Input::Cancel, _) => None,
-        (Input::StopMembers, _) => return stop_members(identity, staged?),
+        (Input::StopMembers, _) => return stop_members(identity, staged_restore?),
         _ => return None,
     };
     Some(ClusterState::Formed { identity, restore })
@@ -314,6 +318,8 @@ fn next_from_switching(
     Some(ClusterState::Switching { restore, step })
 }
 
+/// Returns the state in which the members stop for `restore`, or `None` if its source has not been
+/// checked yet.
 fn stop_members(identity: ClusterIdentity, restore: Restore) -> Option<ClusterState> {
     restore.source()?;
     let why = format!("{} is restored", restore.what);
@@ -326,10 +332,10 @@ fn reseed(
     member: MemberData,
     request: RestoreRequest,
     number: u32,
-    overtaken: Option<&Restore>,
+    interrupted: Option<&Restore>,
 ) -> Restore {
     let stage = RestoreStage::Restoring(RestoreSource::Reseed(member));
-    request.into_restore(number, format!("the data of {name}"), stage, overtaken)
+    request.into_restore(number, format!("the data of {name}"), stage, interrupted)
 }
 
 impl Switch {

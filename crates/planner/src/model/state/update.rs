@@ -137,6 +137,7 @@ pub(crate) enum UpdateInput<'a> {
     ClearFailure,
 }
 
+/// The details of a restart that gives a member a new configuration.
 #[derive(Debug)]
 pub(crate) struct UpdateRestart {
     pub(crate) at: Timestamp,
@@ -161,8 +162,8 @@ impl PersistedState {
     ) -> Option<(SlotName, &UpdateFailure)> {
         self.slots.iter().find_map(|(name, slot)| {
             let failure = slot.update_failure()?;
-            let counts = failure.target == *target && !self.is_update_forced(slot);
-            counts.then_some((name, failure))
+            let is_relevant = failure.target == *target && !self.is_update_forced(slot);
+            is_relevant.then_some((name, failure))
         })
     }
 }

@@ -170,12 +170,8 @@ impl PersistedState {
 
     /// Whether `generation` identifies the slot's current executor. The generation of an adopted
     /// executor is unknown, so any generation except a reader task's matches in that case.
-    pub fn is_current_executor(
-        &self,
-        index: SlotName,
-        generation: PodGeneration,
-    ) -> bool {
-        let slot = self.slots.get(index);
+    pub fn is_current_executor(&self, pod: SlotName, generation: PodGeneration) -> bool {
+        let slot = self.slots.get(pod);
         !generation.is_reader()
             && slot.is_some_and(|slot| {
                 slot.generation == generation || self.runs_adopted_task(slot)

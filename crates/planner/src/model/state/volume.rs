@@ -219,8 +219,9 @@ impl Volume {
     /// Hands the volume to a slot, whose executor will report its contents again. All copies on it
     /// count as unsaved from then on, because the slot's member may change the data.
     pub(crate) fn enter_slot(&mut self) {
-        let is_known = !self.contents.is_unread() && self.contents.copies.is_empty();
-        self.contents.listing = if is_known {
+        let is_known_to_have_no_copies =
+            !self.contents.is_unread() && self.contents.copies.is_empty();
+        self.contents.listing = if is_known_to_have_no_copies {
             Listing::Known
         } else {
             Listing::Unread

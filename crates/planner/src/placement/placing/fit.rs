@@ -62,7 +62,7 @@ impl Misfit {
     /// Returns the warning to show to an operator who requests `target`.
     #[must_use]
     pub fn describe(&self, target: &Target) -> String {
-        let wanted = usize::from(target.members);
+        let member_count = usize::from(target.members);
         match self {
             Self::TooFewAgents {
                 allowed,
@@ -75,17 +75,17 @@ impl Misfit {
                     "Add agents"
                 };
                 format!(
-                    "{}. Running members stay, but {} of {wanted} pods cannot be placed when they need a new \
+                    "{}. Running members stay, but {} of {member_count} pods cannot be placed when they need a new \
                      member. {remedy}",
                     describe_room(target, *allowed, *agents),
-                    wanted.saturating_sub(*allowed)
+                    member_count.saturating_sub(*allowed)
                 )
             }
             Self::AgentsTooSmall { allowed, refusals } => {
                 let finding = match allowed {
                     0 => "no allowed agent has the resources for a member".to_owned(),
                     _ => format!(
-                        "the allowed agents have the resources for {allowed} of {wanted} members"
+                        "the allowed agents have the resources for {allowed} of {member_count} members"
                     ),
                 };
                 format!(
@@ -112,10 +112,10 @@ pub(crate) fn misfits(model: &Model, totals: &AgentTotals) -> Vec<Misfit> {
     let Some(agents) = &model.observed.agents else {
         return Vec::new();
     };
-    let wanted = usize::from(model.target.members);
+    let member_count = usize::from(model.target.members);
     let mut misfits = Vec::new();
     let allowed_by_constraint = room_on(model, agents.values());
-    if allowed_by_constraint < wanted {
+    if allowed_by_constraint < member_count {
         misfits.push(Misfit::TooFewAgents {
             allowed: allowed_by_constraint,
             agents: agents.len(),
@@ -133,7 +133,7 @@ pub(crate) fn misfits(model: &Model, totals: &AgentTotals) -> Vec<Misfit> {
         }
     }
     let allowed = room_on(model, large_enough.into_iter());
-    if allowed < wanted.min(allowed_by_constraint) {
+    if allowed < member_count.min(allowed_by_constraint) {
         let refusals = refusal::count(&refusals);
         misfits.push(Misfit::AgentsTooSmall { allowed, refusals });
     }

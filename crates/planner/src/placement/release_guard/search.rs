@@ -29,6 +29,7 @@ struct State {
     uploads: Vec<usize>,
     /// For each volume, whether its copy is really in a backup or in a new cluster.
     saved: [bool; 3],
+    /// For each volume, whether an operator has discarded its copy.
     discarded: [bool; 3],
 }
 
@@ -105,20 +106,22 @@ impl State {
         let ids = self.table.backups_of_copies();
         let checks =
             ids.map(|id| (id.clone(), BackupCheck::Restorable(Storage::Durable)));
-        let known = KnownBackups::proved(&[0, 1, 2].map(volume), checks.collect());
+        let known_backups =
+            KnownBackups::proved(&[0, 1, 2].map(volume), checks.collect());
         let catalog = Backups {
-            known: &known,
+            known: &known_backups,
             now: Timestamp(2),
             spare: None,
         };
         let voters = Voters::of(&self.table, true);
         [0, 1, 2].map(|number| {
-            let row = self.table.volume(&volume(number));
+            let stored_volume = self.table.volume(&volume(number));
             let subject = if self.is_in_slot(number) {
-                row.zip(self.copy(number))
-                    .map(|(row, copy)| Subject::Copy(row, copy))
+                stored_volume
+                    .zip(self.copy(number))
+                    .map(|(stored_volume, copy)| Subject::Copy(stored_volume, copy))
             } else {
-                row.map(Subject::Volume)
+                stored_volume.map(Subject::Volume)
             };
             subject.is_some_and(|subject| permit(subject, &catalog, &voters).is_ok())
         })
@@ -161,21 +164,23 @@ impl Scenario {
     }
 
     fn initial_state(self, bug: InjectedBug) -> State {
-        let mut table = PersistedState::new(TargetId(String::new()));
-        *table.cluster_mut() = Cluster::formed(Incarnation {
+        let mut persisted_state = PersistedState::new(TargetId(String::new()));
+        *persisted_state.cluster_mut() = Cluster::formed(Incarnation {
             token: etcd_launch::ClusterToken(String::new()),
             cluster_id: NEXT_CLUSTER,
             since: Timestamp(0),
             first_raft_index: None,
         });
-        let mut expected = Vec::new();
+        let mut expected_copies = Vec::new();
         for number in 0..3 {
             let mut slot = Slot::default();
             slot.assign(Placement::sample(&volume(number).0));
-            table.slots_mut().insert(PodIndex(number as u16), slot);
+            persisted_state
+                .slots_mut()
+                .insert(PodIndex(number as u16), slot);
             if !self.has(number, Fault::Fenced) {
                 let is_corrupt = self.has(number, Fault::Corrupt);
-                expected.push((
+                expected_copies.push((
                     volume(number),
                     Origin {
                         is_voter: true,
@@ -184,27 +189,27 @@ impl Scenario {
                     },
                 ));
             } else if bug != InjectedBug::FencedVolumeIsNotUnread {
-                table.change_volume(&volume(number), Volume::mark_unread);
+                persisted_state.change_volume(&volume(number), Volume::mark_unread);
             }
         }
-        table.record_stop(ReplacedCluster::new(CLUSTER, 3), &expected);
+        persisted_state.record_stop(ReplacedCluster::new(CLUSTER, 3), &expected_copies);
         State {
-            table,
+            table: persisted_state,
             uploads: Vec::new(),
             saved: [false; 3],
             discarded: [false; 3],
         }
     }
 
-    fn begin_upload(self, state: &mut State, from: usize) {
+    fn begin_upload(self, state: &mut State, source: usize) {
         let upload = Upload {
             secret: state.uploads.len().to_string(),
             since: Timestamp(0),
         };
         state
             .table
-            .begin_upload(&volume(from), self.reported_copy(from), upload);
-        state.uploads.push(from);
+            .begin_upload(&volume(source), self.reported_copy(source), upload);
+        state.uploads.push(source);
     }
 
     fn successors(self, state: &State, bug: InjectedBug) -> Vec<State> {
@@ -233,13 +238,13 @@ impl Scenario {
                 add(&|next| self.begin_upload(next, source));
             }
         }
-        for (secret, from) in state.uploads.iter().enumerate() {
+        for (secret, source_volume) in state.uploads.iter().enumerate() {
             add(&|next| {
                 next.table
                     .end_upload(&secret.to_string(), Err(""), Timestamp(0))
             });
             add(&|next| {
-                next.saved[*from] = true;
+                next.saved[*source_volume] = true;
                 let is_mistaken = bug == InjectedBug::LateResultCountsAsCurrent;
                 next.end_upload(
                     &if is_mistaken {
@@ -351,7 +356,7 @@ impl Scenario {
     }
 
     fn search(self, bug: InjectedBug) -> Result<(), String> {
-        let (mut seen, mut queue) =
+        let (mut visited, mut queue) =
             (HashSet::new(), VecDeque::from([self.initial_state(bug)]));
         while let Some(state) = queue.pop_front() {
             if self.loses_an_entry(&state) {
@@ -361,7 +366,8 @@ impl Scenario {
                 return Err(format!("a copy of {self:?} stays: {:?}", state.table));
             }
             let successors = self.successors(&state, bug).into_iter();
-            queue.extend(successors.filter(|next| seen.insert(self.fingerprint(next))));
+            queue
+                .extend(successors.filter(|next| visited.insert(self.fingerprint(next))));
         }
         Ok(())
     }
@@ -371,19 +377,21 @@ impl Scenario {
 /// order matters, so combinations of positions with a gap are skipped.
 fn search_all(bug: InjectedBug) -> Result<(), String> {
     for digits in 0..27 {
-        let ends = [digits % 3 + 1, digits / 3 % 3 + 1, digits / 9 + 1];
-        if ends
+        let log_ends = [digits % 3 + 1, digits / 3 % 3 + 1, digits / 9 + 1];
+        if log_ends
             .iter()
-            .all(|end| *end == 1 || ends.contains(&(end - 1)))
+            .all(|end| *end == 1 || log_ends.contains(&(end - 1)))
         {
             for fault in [Fault::Fenced, Fault::None, Fault::LacksWal, Fault::Corrupt] {
                 // For these two faults, it only matters whether another copy is older, equally new
                 // or newer, so two positions are enough.
-                if matches!(fault, Fault::Fenced | Fault::Corrupt) && ends.contains(&3) {
+                if matches!(fault, Fault::Fenced | Fault::Corrupt)
+                    && log_ends.contains(&3)
+                {
                     continue;
                 }
                 Scenario {
-                    committed: ends,
+                    committed: log_ends,
                     fault,
                 }
                 .search(bug)?;

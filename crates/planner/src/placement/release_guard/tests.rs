@@ -49,14 +49,14 @@ fn copies() -> Vec<DataCopy> {
 
 /// Returns one volume for each kind of owner.
 fn owners() -> Vec<Volume> {
-    let left =
+    let left_volume =
         Volume::left_by(POD, Placement::sample("r"), Timestamp(0), "").used_by(FORMER);
     let mut volumes = vec![
         Volume::new(POD, Placement::sample("r")),
-        left.clone(),
-        left.clone().for_operator(),
+        left_volume.clone(),
+        left_volume.clone().for_operator(),
     ];
-    for volume in [left.clone(), left.unused()] {
+    for volume in [left_volume.clone(), left_volume.unused()] {
         for decision in [
             None,
             Some(ReleaseDecision::DeleteIfSaved),
@@ -77,10 +77,10 @@ fn volumes() -> Vec<Volume> {
         Listing::Listed(Failures::default()),
         Listing::Failed(String::new()),
     ];
-    let mut lists = vec![Vec::new()];
+    let mut copy_lists = vec![Vec::new()];
     for (position, first) in copies().into_iter().enumerate() {
-        lists.push(vec![first.clone()]);
-        lists.extend(
+        copy_lists.push(vec![first.clone()]);
+        copy_lists.extend(
             copies()
                 .into_iter()
                 .skip(position)
@@ -95,7 +95,7 @@ fn volumes() -> Vec<Volume> {
                 Some(VolumeFault::Missing),
                 Some(VolumeFault::Unwritable),
             ] {
-                for list in &lists {
+                for list in &copy_lists {
                     volume.edit_contents().listing = listing.clone();
                     volume.edit_contents().copies.clone_from(list);
                     *volume.edit_fault() = fault;
@@ -235,7 +235,7 @@ fn a_copy_goes_only_with_a_proof_that_holds_now() {
 
 #[test]
 fn a_volume_goes_only_if_nobody_claims_it_and_all_its_data_is_spare() {
-    let (situations, mut permits) = (situations(), 0);
+    let (situations, mut permit_count) = (situations(), 0);
     for volume in volumes() {
         let (listing, copies) = (&volume.contents().listing, &volume.contents().copies);
         let is_listed = matches!(listing, Listing::Listed(_));
@@ -245,17 +245,17 @@ fn a_volume_goes_only_if_nobody_claims_it_and_all_its_data_is_spare() {
                 || has_unsaved_copy && (is_listed || !voters.unsaved.is_empty());
             let is_unclaimed =
                 volume.is_unowned() && voters.with_lost_member.is_empty() && !is_awaited;
-            let are_copies_spare = copies
+            let are_copies_redundant = copies
                 .iter()
                 .all(|copy| is_redundant(copy, catalog, voters));
-            let is_data_spare = match volume.owner() {
+            let is_data_redundant = match volume.owner() {
                 Owner::Nobody(_, Some(ReleaseDecision::Discard)) => true,
                 Owner::Nobody(_, Some(ReleaseDecision::DeleteIfSaved)) => {
-                    is_listed && are_copies_spare
+                    is_listed && are_copies_redundant
                 }
                 Owner::Nobody(departure, None) => {
                     (is_listed || *listing == Listing::Known)
-                        && are_copies_spare
+                        && are_copies_redundant
                         && (!departure.had_voter || have_voters_its_writes(voters))
                 }
                 Owner::Slot | Owner::Pod(..) => false,
@@ -264,11 +264,11 @@ fn a_volume_goes_only_if_nobody_claims_it_and_all_its_data_is_spare() {
                 .map(|subject| permit(subject, &catalog.backups(), voters).is_ok());
             let expected = [
                 is_unclaimed,
-                is_unclaimed && is_data_spare && !volume.is_unwritable(),
+                is_unclaimed && is_data_redundant && !volume.is_unwritable(),
             ];
             assert_eq!(permitted, expected, "{volume:?} {catalog:?} {voters:?}");
-            permits += usize::from(permitted[1]);
+            permit_count += usize::from(permitted[1]);
         }
     }
-    assert!(permits > 0);
+    assert!(permit_count > 0);
 }

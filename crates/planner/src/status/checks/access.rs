@@ -52,7 +52,7 @@ fn api_and_state(facts: &ComponentFacts) -> Vec<Condition> {
         );
     }
     if facts.access.is_state_world_writable {
-        let (step, placeholder) = if facts.process.is_on_dcos {
+        let (instruction, placeholder) = if facts.process.is_on_dcos {
             (
                 "Put USER:PASSWORD behind a URL, or into a secret, whose place is secret:PATH",
                 "CREDENTIALS_URL",
@@ -64,7 +64,7 @@ fn api_and_state(facts: &ComponentFacts) -> Vec<Condition> {
             )
         };
         let cause = format!(
-            "Anyone who reaches ZooKeeper can change the scheduler's state. {step}"
+            "Anyone who reaches ZooKeeper can change the scheduler's state. {instruction}"
         );
         let fix = facts.set_at_start(&[("scheduler.zookeeper_credentials", placeholder)]);
         conditions.push(fixable_condition(Code::OpenState, cause, fix));
@@ -138,7 +138,7 @@ fn outdated_file(file: &OutdatedFile) -> Condition {
     let path = file.path.display();
     // Revocations are permanent, because a file that a rollback or an old image has put back must
     // not revive a secret that may have leaked.
-    let replace = |secret: &str| {
+    let replacement_advice = |secret: &str| {
         format!(
             "A revoked {secret} stays revoked across restarts and takeovers, on purpose. Replace it in {path} with the current one, \
              or with a new one from `etcd-scheduler secret`"
@@ -156,17 +156,17 @@ fn outdated_file(file: &OutdatedFile) -> Condition {
         OutdatedContent::EarlierPassword => (
             Code::CredentialsUnusable,
             "has an earlier password, so etcd keeps its current one",
-            vec![replace("password")],
+            vec![replacement_advice("password")],
         ),
         OutdatedContent::SomeTokensRevoked => (
             Code::CredentialsUnusable,
             "has revoked tokens, which stay rejected",
-            vec![replace("token")],
+            vec![replacement_advice("token")],
         ),
         OutdatedContent::AllTokensRevoked => (
             Code::CredentialsUnusable,
             "has only revoked tokens, so the API accepts none",
-            vec![replace("token")],
+            vec![replacement_advice("token")],
         ),
     };
     Condition::of_service(

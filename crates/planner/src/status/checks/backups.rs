@@ -28,7 +28,7 @@ pub(super) fn conditions(
 
 fn setup(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
     let backup = &facts.options.backup;
-    let off_host = Action::set(&[
+    let use_remote_store = Action::set(&[
         ("backup.store", "STORE_URL"),
         ("backup.credentials", "CREDENTIALS"),
     ]);
@@ -41,13 +41,17 @@ fn setup(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
                 "Backups are on the scheduler's disk, and are lost with it"
             };
             conditions.push(
-                fixable_condition(Code::LocalBackups, cause, off_host)
+                fixable_condition(Code::LocalBackups, cause, use_remote_store)
                     .with_severity(Severity::Serious),
             );
         }
         Some(url) if url.starts_with("file:") => {
             let cause = "Backups are lost with the scheduler's host, unless their directory is a network mount";
-            conditions.push(fixable_condition(Code::LocalBackups, cause, off_host));
+            conditions.push(fixable_condition(
+                Code::LocalBackups,
+                cause,
+                use_remote_store,
+            ));
         }
         Some(_) => {}
     }
@@ -81,13 +85,13 @@ fn setup(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
         ]);
         conditions.push(fixable_condition(code, cause, upgrade));
     } else if !backup.continuous {
-        let now = facts
+        let current_exposure = facts
             .backups
             .newest_age
             .map(|age| format!(": now the last {} s", age.as_secs()));
         let cause = format!(
             "Writes since the newest backup are lost if all members fail{}",
-            now.unwrap_or_default()
+            current_exposure.unwrap_or_default()
         );
         conditions.push(fixable_condition(
             Code::NoContinuousBackup,

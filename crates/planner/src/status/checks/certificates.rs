@@ -82,7 +82,7 @@ pub(super) fn unrenewed(model: &Model) -> Vec<Condition> {
     let now = model.to_calendar(model.clock);
     let mut conditions = Vec::new();
     for pod in model.pods() {
-        let Some(seen) = &model.seen(pod).certificates else {
+        let Some(member_certificates) = &model.seen(pod).certificates else {
             continue;
         };
         let restart = Remedy::command(
@@ -98,13 +98,13 @@ pub(super) fn unrenewed(model: &Model) -> Vec<Condition> {
         };
         // An expired certificate of the client port is skipped here, because it is reported as a
         // fault of its own.
-        let clients = match &seen.clients {
+        let client_certificate = match &member_certificates.clients {
             Some(_) if certificates::has_expired(model, pod) => None,
-            clients => clients.as_ref(),
+            client_certificate => client_certificate.as_ref(),
         };
         for (port, certificate, remedy) in [
-            ("clients", clients, replace),
-            ("peers", seen.peers.as_ref(), restart),
+            ("clients", client_certificate, replace),
+            ("peers", member_certificates.peers.as_ref(), restart),
         ] {
             let Some(certificate) = certificate else {
                 continue;

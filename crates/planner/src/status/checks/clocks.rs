@@ -26,12 +26,12 @@ pub(super) fn conditions(model: &Model) -> Vec<Condition> {
         let remedy = Remedy::manual("Set the clock of the scheduler's host");
         return vec![Condition::of_service(Code::ClockSkew, cause).with([remedy])];
     }
-    let of_pod = |(pod, skew): (SlotName, Option<ClockSkew>)| {
+    let pod_condition = |(pod, skew): (SlotName, Option<ClockSkew>)| {
         let host = model.state.slots()[pod].hostname()?;
         let cause = format!("the scheduler's clock is {} that of agent {host}", skew?);
         let remedy =
             format!("Synchronize the clocks of agent {host} and of the scheduler's host");
         Some(Condition::new(Code::ClockSkew, pod, cause).with([Remedy::manual(remedy)]))
     };
-    skews.into_iter().filter_map(of_pod).collect()
+    skews.into_iter().filter_map(pod_condition).collect()
 }

@@ -61,7 +61,7 @@ pub(super) fn full(model: &Assessment<'_>) -> Option<Condition> {
             format!("{cause}. Space is being freed, see `plan status maintenance`");
         return Some(Condition::of_service(Code::NoSpace, cause));
     }
-    let (free, usage) = (
+    let (free_space, show_usage) = (
         Action::FreeSpace,
         Action::Show {
             report: Report::Usage,
@@ -71,11 +71,14 @@ pub(super) fn full(model: &Assessment<'_>) -> Option<Condition> {
         model,
         quorum::voters(state),
     ) {
-        None => (cause, format!("Run {free}, which deletes old revisions")),
+        None => (
+            cause,
+            format!("Run {free_space}, which deletes old revisions"),
+        ),
         Some(version) => (
             format!("{cause}. {version}"),
             format!(
-                "Stop the clients that delete keys or hold leases, and run {free}, which deletes old revisions. Then \
+                "Stop the clients that delete keys or hold leases, and run {free_space}, which deletes old revisions. Then \
                  upgrade to etcd {} or later",
                 version.fixed_in
             ),
@@ -83,12 +86,12 @@ pub(super) fn full(model: &Assessment<'_>) -> Option<Condition> {
     };
     Some(
         Condition::of_service(Code::NoSpace, cause).with([
-            Remedy::new(advice, [free]),
+            Remedy::new(advice, [free_space]),
             Remedy::new(
                 format!(
-                    "Only if {usage} shows few of them, delete keys, or raise etcd.quota"
+                    "Only if {show_usage} shows few of them, delete keys, or raise etcd.quota"
                 ),
-                [usage],
+                [show_usage],
             )
             .only_if(Precondition::NothingElseHelps),
         ]),
@@ -142,22 +145,22 @@ pub(super) fn near_quota(model: &Model) -> Option<Condition> {
 
 /// Lists the errors that members report. Every member reports the same alarms, so each alarm is listed once.
 pub(super) fn reported_errors(model: &Model) -> Vec<Condition> {
-    let mut raised = BTreeSet::new();
-    let mut others = Vec::new();
+    let mut raised_alarms = BTreeSet::new();
+    let mut other_errors = Vec::new();
     for (pod, answer) in model.last_answers() {
         for error in &answer.errors {
             match Alarm::parse(error) {
                 Some(alarm) => {
-                    raised.insert(alarm);
+                    raised_alarms.insert(alarm);
                 }
-                None => others.push(format!("{pod}: {}", error.trim())),
+                None => other_errors.push(format!("{pod}: {}", error.trim())),
             }
         }
     }
-    let causes = raised
+    let causes = raised_alarms
         .iter()
         .map(|alarm| describe_alarm(model, alarm))
-        .chain(others);
+        .chain(other_errors);
     causes
         .map(|cause| Condition::of_service(Code::Alarm, cause))
         .collect()

@@ -14,9 +14,9 @@ pub(super) fn conditions(model: &Model, facts: &ComponentFacts) -> Vec<Condition
         .collect()
 }
 
-fn bugs_of(known: &EtcdBugs) -> Option<Condition> {
-    let EtcdBugs { version, bugs, fix } = known;
-    let (cause, them) = match bugs.len() {
+fn bugs_of(known_bugs: &EtcdBugs) -> Option<Condition> {
+    let EtcdBugs { version, bugs, fix } = known_bugs;
+    let (cause, pronoun) = match bugs.len() {
         0 => return None,
         1 => (format!("etcd {version} has 1 known bug"), "it"),
         count => (format!("etcd {version} has {count} known bugs"), "them"),
@@ -29,19 +29,22 @@ fn bugs_of(known: &EtcdBugs) -> Option<Condition> {
         None => {
             Condition::of_service(Code::EtcdBugs, cause).with_severity(Severity::Info)
         }
-        Some((fixed, left)) => {
-            let (fixes, left) = match left {
-                0 => (them.to_owned(), "none".to_owned()),
-                left => (format!("all but {left}"), format!("only {left}")),
+        Some((fixed_version, remaining_bugs)) => {
+            let (fixes, remaining_bugs) = match remaining_bugs {
+                0 => (pronoun.to_owned(), "none".to_owned()),
+                remaining_bugs => (
+                    format!("all but {remaining_bugs}"),
+                    format!("only {remaining_bugs}"),
+                ),
             };
             details.push(format!(
-                "etcd {version} should be updated: etcd {fixed} has {left} of these bugs"
+                "etcd {version} should be updated: etcd {fixed_version} has {remaining_bugs} of these bugs"
             ));
             // An upgrade can advance only one minor version, so a more distant fix is advised via
             // the next minor version.
-            let (severity, next) = match fixed.minor - version.minor {
-                0 => (Severity::Serious, fixed.to_string()),
-                1 => (Severity::Warning, fixed.to_string()),
+            let (severity, next) = match fixed_version.minor - version.minor {
+                0 => (Severity::Serious, fixed_version.to_string()),
+                1 => (Severity::Warning, fixed_version.to_string()),
                 _ => (
                     Severity::Warning,
                     format!("{}.{}.NEWEST_PATCH", version.major, version.minor + 1),
@@ -54,7 +57,7 @@ fn bugs_of(known: &EtcdBugs) -> Option<Condition> {
             ]);
             fixable_condition(
                 Code::EtcdBugs,
-                format!("{cause}; etcd {fixed} fixes {fixes}"),
+                format!("{cause}; etcd {fixed_version} fixes {fixes}"),
                 upgrade,
             )
             .with_severity(severity)
@@ -66,12 +69,12 @@ fn bugs_of(known: &EtcdBugs) -> Option<Condition> {
 
 fn debug_flags(model: &Model) -> Vec<Condition> {
     let flags = etcd_config::extra_flags::parse(&model.target.tuning.extra_flags);
-    let others: Vec<String> = flags
+    let other_flags: Vec<String> = flags
         .iter()
         .filter(|flag| flag.exposure_warning().is_none())
         .map(ToString::to_string)
         .collect();
-    let fix = Action::set(&[("etcd.extra_flags", &others.join(","))]);
+    let fix = Action::set(&[("etcd.extra_flags", &other_flags.join(","))]);
     flags
         .iter()
         .filter_map(|flag| {
@@ -86,9 +89,9 @@ fn debug_flags(model: &Model) -> Vec<Condition> {
 
 fn unsafe_flags(model: &Model) -> Vec<Condition> {
     let flags = &model.target.tuning.extra_flags;
-    let mut safe = flags.clone();
-    safe.retain(|flag| hazards(std::slice::from_ref(flag), &[]).is_empty());
-    let fix = Action::set(&[("etcd.extra_flags", &safe.join(","))]);
+    let mut safe_flags = flags.clone();
+    safe_flags.retain(|flag| hazards(std::slice::from_ref(flag), &[]).is_empty());
+    let fix = Action::set(&[("etcd.extra_flags", &safe_flags.join(","))]);
     let hazards = hazards(flags, &[]).into_iter();
     hazards
         .map(|cause| {

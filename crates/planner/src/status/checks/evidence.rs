@@ -39,7 +39,7 @@ pub(super) fn conditions(
     serving: &[SlotName],
     trouble: Option<&HostTrouble>,
 ) -> Vec<Condition> {
-    let client_check = |pod| match trouble {
+    let unexplained_check = |pod| match trouble {
         Some(trouble)
             if trouble.affects(pod) && failed_client_check(model, pod).is_some() =>
         {
@@ -49,7 +49,7 @@ pub(super) fn conditions(
     };
     let mut conditions: Vec<Condition> = serving
         .iter()
-        .filter_map(|pod| client_check(*pod))
+        .filter_map(|pod| unexplained_check(*pod))
         .collect();
     // If the client checks of all serving members fail, report one outage. Trouble on the
     // scheduler's host explains those failures only if it affects a majority.
@@ -71,7 +71,7 @@ pub(super) fn conditions(
         .filter(|pod| model.status(*pod).gap() == Some(Gap::MissedProbe));
     conditions.extend(
         unprobed
-            .filter_map(client_check)
+            .filter_map(unexplained_check)
             .filter(Condition::is_fault),
     );
     match silent_master(model) {
@@ -126,19 +126,21 @@ fn not_checked_yet(pod: SlotName) -> Condition {
     Condition::new(Code::MemberChanging, pod, "has not been checked yet")
 }
 
+/// Returns the condition of a member whose client check has failed or is not due yet, or `None` if
+/// it has passed recently.
 fn client_check(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
-    let evidence = model.history(pod);
-    let error = match &evidence.client_check_error {
+    let history = model.history(pod);
+    let error = match &history.client_check_error {
         Some(ClientCheckError::CaExpired) => return Some(expired_ca(model, pod)),
         Some(ClientCheckError::Failed(error)) => error,
         _ => "the check has not ended",
     };
     let is_current = |at| is_within(model, at, CLIENT_CHECK_EXPIRES_AFTER);
-    if evidence.client_check_passed_at.is_some_and(is_current) {
+    if history.client_check_passed_at.is_some_and(is_current) {
         return None;
     }
     let is_new = model.seen(pod).healthy_since().is_none_or(is_current);
-    let was_discarded = evidence.client_check_error.is_none()
+    let was_discarded = history.client_check_error.is_none()
         && model.observed.host.overloaded_at.is_some_and(is_current);
     if is_new || was_discarded || is_current(model.observed.host.resumed_at()) {
         return Some(not_checked_yet(pod));
@@ -166,10 +168,10 @@ fn expired_ca(model: &Assessment<'_>, pod: SlotName) -> Condition {
 }
 
 fn silent_master(model: &Model) -> Option<Condition> {
-    let subscribed = model.session()?.since;
-    let heard = model.observed.master_heard_at.unwrap_or(subscribed);
-    let heard = heard.max(model.observed.host.resumed_at());
-    if is_within(model, heard, MASTER_EXPIRES_AFTER) {
+    let subscribed_at = model.session()?.since;
+    let last_heard_at = model.observed.master_heard_at.unwrap_or(subscribed_at);
+    let last_heard_at = last_heard_at.max(model.observed.host.resumed_at());
+    if is_within(model, last_heard_at, MASTER_EXPIRES_AFTER) {
         return None;
     }
     let cause = format!(

@@ -155,14 +155,14 @@ fn release_database_lock(model: &Model, pod: SlotName) -> Option<Remedy> {
 /// that responds has got past the cause of its crash.
 fn has_not_served_since_crash(model: &Model, pod: SlotName) -> bool {
     let phase = model.phase(pod);
-    let has_crashed = model
+    let crash_and_outage_times = model
         .restarts(pod)
         .last_at
         .zip(model.history(pod).unavailable_since());
     match phase {
         Some(Phase::Crashed { .. }) => true,
         Some(Phase::Answering { .. }) | None => false,
-        Some(_) => has_crashed.is_some_and(|(crash, since)| crash >= since),
+        Some(_) => crash_and_outage_times.is_some_and(|(crash, since)| crash >= since),
     }
 }
 
@@ -269,18 +269,18 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
     if slot.is_stop_requested() {
         return Vec::from_iter(host_remedy(model, pod));
     }
-    let updating = slot.updating();
-    if let Some(updating) =
-        updating.filter(|updating| launch.generation > updating.generation)
+    let attempt = slot.updating();
+    if let Some(attempt) =
+        attempt.filter(|attempt| launch.generation > attempt.generation)
     {
         // The fault may be older than the update. The first start after the update still gets the
         // usual time before it is blamed.
-        let is_first_start = launch.generation.0 == updating.generation.0 + 1
+        let is_first_start = launch.generation.0 == attempt.generation.0 + 1
             && !has_not_served_since_crash(model, pod);
         if is_first_start && model.clock.since(launch.issued) < ADVICE_DELAY {
             return Vec::new();
         }
-        let launch_configs = updating.previous_config.as_ref().zip(slot.launch_config());
+        let launch_configs = attempt.previous_config.as_ref().zip(slot.launch_config());
         let change = launch_configs.and_then(|(old, new)| {
             crate::members::launch_config::describe_change(old, new)
         });
@@ -362,7 +362,7 @@ fn host_remedy(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
     let (slot, status) = (&model.state.slots()[pod], model.status(pod));
     let placement = slot.placement()?;
     let (host, needs) = (&placement.hostname, &placement.needs);
-    let network = |text: String| Some(Remedy::new(text, [Action::CheckNetwork]));
+    let network_remedy = |text: String| Some(Remedy::new(text, [Action::CheckNetwork]));
     let diagnostics = diagnostics(model, pod);
     if diagnostics
         .is_some_and(|diagnostics| diagnostics.process == Some(ProcessState::BlockedOnIo))
@@ -383,7 +383,7 @@ fn host_remedy(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
     let is_cut_off = model.finding(pod).is_only_cut_off()
         && status.symptom() != Some(Symptom::WrongIdentity);
     if is_cut_off || status.gap() == Some(Gap::NoAnswer) {
-        return network(format!(
+        return network_remedy(format!(
             "Check that agent {host} is up, and that the scheduler reaches its port {}",
             needs.client_port
         ));
@@ -396,24 +396,24 @@ fn host_remedy(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
             let mut slots = model.state.slots().iter();
             let (_, leader) =
                 slots.find(|(other, _)| quorum::leads(model, &model.state, *other))?;
-            network(format!(
+            network_remedy(format!(
                 "Check that large packets (MTU) get from agent {} to port {} of agent {host}",
                 leader.hostname()?,
                 needs.peer_port
             ))
         }
         Symptom::WrongIdentity if model.history(pod).other_cluster_answers => {
-            network(format!(
+            network_remedy(format!(
                 "Stop the other etcd that answers at port {} of agent {host}, or correct the route or NAT rule that leads to it",
                 needs.client_port
             ))
         }
-        Symptom::WrongIdentity => network(format!(
+        Symptom::WrongIdentity => network_remedy(format!(
             "Correct the route, NAT rule or proxy that leads port {} of agent {host} to another member",
             needs.client_port
         )),
         Symptom::NoLeader | Symptom::AppliesNothing | Symptom::NoReads => {
-            network(format!(
+            network_remedy(format!(
                 "Check the disk of agent {host}, and port {} between it and the other members",
                 needs.peer_port
             ))

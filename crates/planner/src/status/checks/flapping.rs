@@ -11,21 +11,24 @@ use crate::model::assessment::Assessment;
 /// Reports flapping members. If most members flap, a single condition blames the cluster, because
 /// replacing one member would not help.
 pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
-    let repeated = |pod| model.history(pod).interruptions.repeated(model.clock);
+    let repeated_interruptions =
+        |pod| model.history(pod).interruptions.repeated(model.clock);
     let mut pods = quorum::voters(&model.state);
     let majority = quorum::majority(pods.len()).max(2);
     pods.retain(|pod| {
-        repeated(*pod).is_some() && !has_gaps_only_for_scheduler(model, *pod)
+        repeated_interruptions(*pod).is_some()
+            && !has_gaps_only_for_scheduler(model, *pod)
     });
-    pods.sort_by_key(|pod| std::cmp::Reverse(repeated(*pod)));
+    pods.sort_by_key(|pod| std::cmp::Reverse(repeated_interruptions(*pod)));
     let mut others = quorum::voters(&model.state)
         .into_iter()
         .filter(|voter| !pods.contains(voter));
     let has_other_fault = others.any(|voter| model.status(voter).is_fault());
-    let is_shared = pods.len() >= majority;
+    let is_cluster_wide = pods.len() >= majority;
     let condition = |&pod: &SlotName| {
-        let ((gaps, elections), placement) = repeated(pod).zip(model.placement(pod))?;
-        let (subject, who, hosts) = if is_shared {
+        let ((gaps, elections), placement) =
+            repeated_interruptions(pod).zip(model.placement(pod))?;
+        let (subject, cause_prefix, hosts) = if is_cluster_wide {
             (
                 Subject::Service,
                 "the cluster ",
@@ -35,7 +38,7 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
             (pod.into(), "", format!("agent {}", placement.hostname))
         };
         let cause = format!(
-            "{who}keeps failing (gaps in service: {gaps}, elections: {elections}, in 2 minutes)"
+            "{cause_prefix}keeps failing (gaps in service: {gaps}, elections: {elections}, in 2 minutes)"
         );
         let check =
             format!("Check {hosts} for packet loss, slow disks and CPU load, and read");
@@ -43,14 +46,16 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
         // While another voter is down, every election interrupts this member's service. This member
         // then gets no remedy, because the other voter is the one to repair.
         let is_explained =
-            !is_shared && model.status(pod).is_serving() && has_other_fault;
+            !is_cluster_wide && model.status(pod).is_serving() && has_other_fault;
         Some(
             Condition::new(Code::Flapping, subject, cause)
                 .with((!is_explained).then_some(remedy)),
         )
     };
-    let shown = pods.iter().take(if is_shared { 1 } else { pods.len() });
-    shown.filter_map(condition).collect()
+    let reported_pods = pods
+        .iter()
+        .take(if is_cluster_wide { 1 } else { pods.len() });
+    reported_pods.filter_map(condition).collect()
 }
 
 /// Reports an agent that the Mesos master keeps losing, as one fault that persists while the agent
@@ -59,14 +64,14 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
 pub(super) fn of_agent(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
     let (losses, finding) = (&model.history(pod).agent_losses, model.finding(pod));
     let host = &model.placement(pod)?.hostname;
-    let etcd = if finding.is_up() {
+    let etcd_state = if finding.is_up() {
         "serves"
     } else {
         "may still run"
     };
     let cause = if let Some(count) = losses.recurring_agent_losses(model.clock) {
         format!(
-            "Mesos keeps losing agent {host} ({count} times in the last minutes). Its etcd {etcd}"
+            "Mesos keeps losing agent {host} ({count} times in the last minutes). Its etcd {etcd_state}"
         )
     } else {
         // Report a single recent loss only if the member served throughout, which shows that only
@@ -75,7 +80,7 @@ pub(super) fn of_agent(model: &Assessment<'_>, pod: SlotName) -> Option<Conditio
         if model.seen(pod).healthy_since()? > lost_at {
             return None;
         }
-        format!("Mesos had lost agent {host} until a moment ago. Its etcd {etcd}")
+        format!("Mesos had lost agent {host} until a moment ago. Its etcd {etcd_state}")
     };
     let check = format!(
         "Check that the Mesos master can connect to the port of agent {host}, by default 5051"

@@ -24,24 +24,25 @@ pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
     let (mut conditions, mut serving) = (Vec::new(), Vec::new());
     let impact = impact_on_clients(model);
     for (pod, slot) in model.state.slots().iter() {
-        let (lost, flapping) = (
+        let (unreachable, flapping) = (
             unreachable_agent(model, pod, slot),
             flapping::of_agent(model, pod),
         );
         // Once the member is confirmed to be down, flapping is no longer the likely explanation:
         // the host may really be lost, or etcd has a fault of its own.
         conditions.extend(if model.is_witnessed_down(pod) {
-            lost
+            unreachable
         } else {
-            flapping.or(lost)
+            flapping.or(unreachable)
         });
-        let waiting = input
+        let waiting_code = input
             .facts
             .waiting
             .get(&pod)
             .map(WaitingReason::condition_code);
-        conditions
-            .extend(volume_fault(model, pod).filter(|fault| Some(fault.code) != waiting));
+        conditions.extend(
+            volume_fault(model, pod).filter(|fault| Some(fault.code) != waiting_code),
+        );
         if let Some(host) = slot.hostname() {
             conditions.extend(certificates::fault(
                 model,
@@ -49,12 +50,12 @@ pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
                 &format!("on agent {host}"),
             ));
         }
-        let is_defragmented =
+        let is_defragmenting =
             defragmenting::busy(model, &model.state, model.clock) == Some(pod);
         let mut condition = match model.status(pod) {
             // The member only appears to serve, because its last response predates the
             // defragmentation.
-            MemberStatus::Serving if is_defragmented => Condition::new(
+            MemberStatus::Serving if is_defragmenting => Condition::new(
                 Code::MemberChanging,
                 pod,
                 PlannedWork::Defragmentation.to_string(),
@@ -215,13 +216,13 @@ pub(super) fn bring_back_host(
         );
         return vec![Remedy::manual(text)];
     }
-    let is_gone = agents::validate_agent_gone(model, &host).is_ok();
+    let can_declare_gone = agents::validate_agent_gone(model, &host).is_ok();
     let host = host.0;
     // Advise a replacement only if there is a quorum. Without one, any member may have the last
     // copy of a write.
     let give_up = if model.has_quorum() && !slot.is_to_be_replaced() {
         Action::replace(pod)
-    } else if is_gone && !hosts::is_recovery_paused(model) {
+    } else if can_declare_gone && !hosts::is_recovery_paused(model) {
         Action::AgentGone { host: host.clone() }
     } else {
         return vec![Remedy::manual(format!("Bring back agent {host}"))];

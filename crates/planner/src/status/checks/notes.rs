@@ -51,20 +51,20 @@ pub(super) fn conditions(model: &Model) -> Vec<Condition> {
 /// another zone.
 fn lost_zone(model: &Model, slot: &Slot) -> Option<Condition> {
     let (name, state, target) = (slot.name(), &model.state, &model.target);
-    let last = state
+    let last_volume = state
         .left_volumes()
         .iter()
         .rfind(|old| old.pod().slot() == name);
     let domain = slot
         .placement()
-        .or(last.map(|old| old.placement()))?
+        .or(last_volume.map(|old| old.placement()))?
         .domain
         .as_ref()?;
     let mut agents = model.observed.agents.as_ref()?.values();
     if model.responds(name) || agents.any(|agent| agent.domain.as_ref() == Some(domain)) {
         return None;
     }
-    let (held, remedy) = if quorum::may_stop(model, state, name).is_err() {
+    let (outlook, remedy) = if quorum::may_stop(model, state, name).is_err() {
         (
             format!("{name} cannot move without a quorum"),
             Some(Remedy::manual("Bring back the zone")),
@@ -90,7 +90,7 @@ fn lost_zone(model: &Model, slot: &Slot) -> Option<Condition> {
         (format!("{name} will move to another zone"), None)
     };
     let cause = format!(
-        "Zone {} is lost: Mesos lists no agent there. {held}",
+        "Zone {} is lost: Mesos lists no agent there. {outlook}",
         domain.zone
     );
     Some(Condition::new(Code::ZoneLost, name, cause).with(remedy))

@@ -69,8 +69,13 @@ fn excluded_host(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
         "{pod} is on {}, which the placement constraint {constraint} excludes",
         slot.hostname()?
     );
-    let how = ReplaceOptions::default();
-    let remedy = match replacement::validate(model, pod, how, ReplaceCause::Operator) {
+    let replace_options = ReplaceOptions::default();
+    let remedy = match replacement::validate(
+        model,
+        pod,
+        replace_options,
+        ReplaceCause::Operator,
+    ) {
         Ok(NewPlace::Elsewhere) => {
             Some(Remedy::command("To move it, run", Action::replace(pod)))
         }
@@ -134,15 +139,16 @@ fn options(input: &Input<'_>) -> Vec<Condition> {
         );
         conditions.push(Condition::of_service(Code::AuthNotApplied, cause));
     }
-    let adopted = state
+    let adopted_pods = state
         .slots()
         .iter()
         .filter(|(_, slot)| state.runs_adopted_task(slot));
-    let adopted: Vec<String> = adopted.map(|(pod, _)| pod.to_string()).collect();
-    if !adopted.is_empty() {
+    let adopted_pods: Vec<String> =
+        adopted_pods.map(|(pod, _)| pod.to_string()).collect();
+    if !adopted_pods.is_empty() {
         let cause = format!(
             "The scheduler had lost its state, and took over {}. Their options are not known",
-            adopted.join(", ")
+            adopted_pods.join(", ")
         );
         let restart = Action::plan(PlanCommand::Start, PlanName::RollingRestart);
         let remedy = Remedy::command("Restart them with the current options:", restart);
@@ -184,7 +190,7 @@ fn unknown_reservations(model: &Model) -> Vec<String> {
 
 fn volumes(model: &Model) -> Vec<Condition> {
     let persisted = &model.state;
-    let unknown = unknown_reservations(model).into_iter().map(|reservation| {
+    let unknown_conditions = unknown_reservations(model).into_iter().map(|reservation| {
         let cause = format!(
             "Reservation {reservation} has the labels of this service, and the scheduler does not know it. Its volume may \
              have writes of an earlier cluster"
@@ -194,45 +200,58 @@ fn volumes(model: &Model) -> Vec<Condition> {
             .with([remedy.only_if(etcd_conditions::Precondition::DataNotNeeded)])
     });
     // Skip volumes that wait for an operator's release, because they have a condition of their own.
-    let is_explained = |old: &&Volume| {
-        persisted.kept_for_operator().any(|kept| kept == *old) && !old.is_unwritable()
+    let is_explained = |left_volume: &&Volume| {
+        persisted
+            .kept_for_operator()
+            .any(|kept| kept == *left_volume)
+            && !left_volume.is_unwritable()
     };
     // Skip reservations that Mesos never granted, which are remembered only in case it grants them
     // late. An unconfirmed reservation may still have data, because its host can die before
     // confirming it.
-    let was_never_granted = |old: &&Volume| {
-        matches!(old.placement().stage, PlacementStage::Requested(_))
-            && old.is_given_up()
-            && !old.has_unsaved_data()
+    let was_never_granted = |left_volume: &&Volume| {
+        matches!(left_volume.placement().stage, PlacementStage::Requested(_))
+            && left_volume.is_given_up()
+            && !left_volume.has_unsaved_data()
     };
-    let left = persisted
+    let left_conditions = persisted
         .left_volumes()
         .iter()
-        .filter(|old| !is_explained(old) && !was_never_granted(old))
-        .filter(|old| !volumes::is_destroyed(model, old))
-        .map(|old| {
-            if let Some(save) = retained::unfinished_save(model, old) {
+        .filter(|left_volume| {
+            !is_explained(left_volume) && !was_never_granted(left_volume)
+        })
+        .filter(|left_volume| !volumes::is_destroyed(model, left_volume))
+        .map(|left_volume| {
+            if let Some(save) = retained::unfinished_save(model, left_volume) {
                 return waiting::of_volume(&save);
             }
-            let what_follows = volumes::outlook(model, old);
-            let (volume, host) = (&old.placement().volume_id, &old.placement().hostname);
+            let what_follows = volumes::outlook(model, left_volume);
+            let (volume, host) = (
+                &left_volume.placement().volume_id,
+                &left_volume.placement().hostname,
+            );
             let mut cause = format!(
                 "{} left its volume {volume} on agent {host} ({}). {what_follows}",
-                old.pod(),
-                old.departure().map_or("", |left| &left.why)
+                left_volume.pod(),
+                left_volume
+                    .departure()
+                    .map_or("", |departure| &departure.why)
             );
-            if let Some(result) = retained::save_result(model, old) {
+            if let Some(result) = retained::save_result(model, left_volume) {
                 cause += &format!(" It {result}.");
             }
-            let release = persisted
-                .is_held_by_restore(old)
-                .then(|| retained::release_choice(model, old.pod().slot()).remedy());
-            Condition::new(Code::VolumeLeft, old.pod(), cause).with(release)
+            let release = persisted.is_held_by_restore(left_volume).then(|| {
+                retained::release_choice(model, left_volume.pod().slot()).remedy()
+            });
+            Condition::new(Code::VolumeLeft, left_volume.pod(), cause).with(release)
         });
-    let in_slots = persisted.slots().iter().filter_map(|(pod, slot)| {
+    let slot_conditions = persisted.slots().iter().filter_map(|(pod, slot)| {
         let obstacle = volumes::store_obstacle(model, slot.volume()?)?;
         let cause = format!("{pod} has data from before a restore. {obstacle}");
         Some(Condition::new(Code::MemberNote, pod, cause))
     });
-    unknown.chain(left).chain(in_slots).collect()
+    unknown_conditions
+        .chain(left_conditions)
+        .chain(slot_conditions)
+        .collect()
 }

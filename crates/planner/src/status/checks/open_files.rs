@@ -42,9 +42,9 @@ pub(super) fn warnings(model: &Model) -> impl Iterator<Item = Condition> {
 /// If a lack of file descriptors explains `fault`, returns new remedies for it, which advise
 /// raising the limit instead of checking the network.
 pub(crate) fn remedies(model: &Assessment<'_>, fault: &Condition) -> Option<Vec<Remedy>> {
-    let is_guess =
+    let has_generic_remedies =
         fault.code == Code::Degraded || fault.remedies.iter().any(blames_network);
-    if !is_guess || !fault.is_fault() {
+    if !has_generic_remedies || !fault.is_fault() {
         return None;
     }
     let pod = exhausted_member(model, fault)?;
@@ -61,17 +61,17 @@ pub(crate) fn remedies(model: &Assessment<'_>, fault: &Condition) -> Option<Vec<
 /// The member whose lack of file descriptors causes this fault.
 fn exhausted_member(model: &Assessment<'_>, fault: &Condition) -> Option<SlotName> {
     let pod = fault.pod()?;
-    let is_quoted = fault.cause.contains(ERROR_TEXT);
+    let mentions_emfile = fault.cause.contains(ERROR_TEXT);
     if is_exhausted(model, pod) {
         return Some(pod);
     }
     if fault.code != Code::PeerLinkDown {
-        return is_quoted.then_some(pod);
+        return mentions_emfile.then_some(pod);
     }
     // The error of a failed peer link comes from the log of the connecting member, so that member
     // is the suspect.
     let source = links::failed(model).find(|link| link.to == pod)?.from;
-    (is_quoted || is_exhausted(model, source)).then_some(source)
+    (mentions_emfile || is_exhausted(model, source)).then_some(source)
 }
 
 fn is_exhausted(model: &Model, pod: SlotName) -> bool {

@@ -42,19 +42,22 @@ fn of_newer_members(model: &Assessment<'_>) -> Option<Condition> {
 /// Returns the fault of a persisted state that predates a restore or reseed. The condition lists
 /// the data copies of both clusters.
 fn of_later_cluster(model: &Assessment<'_>) -> Option<Condition> {
-    let Some(LaunchHold::LaterCluster(later)) = other_clusters::launch_hold(model) else {
+    let Some(LaunchHold::LaterCluster(later_cluster)) =
+        other_clusters::launch_hold(model)
+    else {
         return None;
     };
-    let tasks = tasks_of(model, later);
+    let tasks = tasks_of(model, later_cluster);
     let cause = format!(
-        "cluster {later} has tasks on {}, but the scheduler's state has {}, and may be an older copy. So no member \
+        "cluster {later_cluster} has tasks on {}, but the scheduler's state has {}, and may be an older copy. So no member \
          is stopped or started",
         hosts(model, &tasks),
         recorded_cluster(model)
     );
-    let adopt = Remedy::manual(format!("To continue with cluster {later}, {ADOPT}"));
+    let adopt =
+        Remedy::manual(format!("To continue with cluster {later_cluster}, {ADOPT}"));
     let give_up = Remedy::manual(format!(
-        "Only if the data of cluster {later} is not needed: end its tasks, and the recorded members start"
+        "Only if the data of cluster {later_cluster} is not needed: end its tasks, and the recorded members start"
     ));
     let mut condition = Condition::of_service(Code::OtherCluster, cause)
         .with([adopt, give_up.only_if(Precondition::DataNotNeeded)]);

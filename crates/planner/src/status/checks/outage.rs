@@ -79,6 +79,8 @@ fn condition(model: &Assessment<'_>) -> Option<Condition> {
     Some(candidates::attach(model, outage))
 }
 
+/// Returns the condition of a cluster whose members run, but do not respond to the scheduler.
+/// `silent` lists those members with their probe errors.
 fn shut_out(
     model: &Assessment<'_>,
     is_served: bool,
@@ -125,8 +127,8 @@ fn bring_back_voters(
     down: &[(SlotName, String)],
 ) -> Vec<Remedy> {
     let needed = quorum::majority(quorum::voter_count(&model.state));
-    let with_data = quorum_loss::voters_with_data(&model.state);
-    let has_enough_data = with_data.len() >= needed;
+    let voters_with_data = quorum_loss::voters_with_data(&model.state);
+    let has_enough_data = voters_with_data.len() >= needed;
     let can_return = has_enough_data && !quorum_loss::is_deadlocked(model);
     let mut remedies = hosts::repairs(model, model.pods());
     if can_return || hosts::is_being_restored(model) {
@@ -136,7 +138,7 @@ fn bring_back_voters(
             describe_voters(model, down.iter())
         )));
         remedies.extend(
-            with_data
+            voters_with_data
                 .iter()
                 .filter_map(|pod| hosts::if_host_is_lost(model, *pod)),
         );
@@ -144,7 +146,7 @@ fn bring_back_voters(
             down.iter()
                 .find_map(|(pod, _)| if_port_is_blocked(model, *pod)),
         );
-        let mut running = with_data;
+        let mut running = voters_with_data;
         running.retain(|pod| quorum_loss::runs_within_reach(model, *pod));
         // Advise a restart only if enough voters run for a quorum. With fewer, the silent members
         // are not hanging but waiting for a quorum.
@@ -152,7 +154,9 @@ fn bring_back_voters(
             remedies.extend(hosts::restart_remedy(model, running.into_iter()));
         }
     } else if remedies.is_empty() {
-        let gone = down.iter().filter(|(pod, _)| !with_data.contains(pod));
+        let gone = down
+            .iter()
+            .filter(|(pod, _)| !voters_with_data.contains(pod));
         remedies.push(Remedy::manual(if has_enough_data {
             "All members with data have run for minutes without electing a leader"
                 .to_owned()
@@ -175,18 +179,18 @@ fn of_adoption(model: &Assessment<'_>) -> Option<(String, Vec<Remedy>)> {
     let ranking = copies::rank(model);
     let is_selected = model.state.cluster().selected().is_some();
     let choice = choice::choose(model, &model.state, &ranking);
-    let doubt = match choice.doubt {
-        Some(doubt)
+    let uncertainty = match choice.doubt {
+        Some(uncertainty)
             if is_selected || !matches!(choice.step, ChoiceStep::Start { .. }) =>
         {
-            doubt
+            uncertainty
         }
         None if is_selected => return None,
         _ => {
             return Some(("the scheduler has lost its state, and reads the volumes before it starts a member".to_owned(), vec![Remedy::manual(recovery::WAITING_FOR_MEMBERS)]));
         }
     };
-    let why = match doubt {
+    let why = match uncertainty {
         SelectionUncertainty::NoReadableVolume if ranking.iter().next().is_some() => {
             return None;
         }
@@ -231,21 +235,21 @@ fn evidence_against_quorum(
     model: &Assessment<'_>,
     voters: &[SlotName],
 ) -> Option<String> {
-    let answering = voters
+    let faulty_probe = voters
         .iter()
         .find_map(|pod| match model.finding(*pod).probe {
             ProbeResult::Faulty(symptom) => Some((pod, symptom)),
             _ => None,
         });
-    let witnessed = || {
+    let executor_evidence = || {
         let pod = voters
             .iter()
             .find(|pod| model.finding(**pod).fails_executor)?;
         Some(format!("{pod} does not serve its own executor"))
     };
-    answering
+    faulty_probe
         .map(|(pod, symptom)| format!("{pod} {symptom}"))
-        .or_else(witnessed)
+        .or_else(executor_evidence)
 }
 
 fn describe_voters<'b>(
@@ -318,7 +322,7 @@ fn resume_first(model: &Assessment<'_>, mut remedies: Vec<Remedy>) -> Vec<Remedy
         return vec![Remedy::command("Run", Action::ResumePod { pod: Pod(pod) })];
     }
     let is_away = |pod| members::is_agent_away(model, pod);
-    let held = model.pods().find_map(|pod| {
+    let obstacle = model.pods().find_map(|pod| {
         if is_away(pod) {
             plan_order::obstacle_to_repair(&model.state, pod)
         } else if model.runs(pod) {
@@ -327,7 +331,7 @@ fn resume_first(model: &Assessment<'_>, mut remedies: Vec<Remedy>) -> Vec<Remedy
             plan_order::obstacle_to_launch(&model.state, pod)
         }
     });
-    let Some(WaitingReason::Interrupted { part, .. }) = held else {
+    let Some(WaitingReason::Interrupted { part, .. }) = obstacle else {
         return remedies;
     };
     let resume = part.resume_action();

@@ -17,12 +17,16 @@ pub(crate) fn is_side_issue(condition: &Condition) -> bool {
     )
 }
 
-/// Returns a condition for each overdue wait. A subject is skipped if one of its faults in `known`
-/// already has an actionable remedy, unless the subject is a pod that is being replaced.
-pub(crate) fn conditions(input: &Input<'_>, known: &[Condition]) -> Vec<Condition> {
+/// Returns a condition for each overdue wait. A subject is skipped if one of its faults in
+/// `other_conditions` already has an actionable remedy, unless the subject is a pod that is being
+/// replaced.
+pub(crate) fn conditions(
+    input: &Input<'_>,
+    other_conditions: &[Condition],
+) -> Vec<Condition> {
     let model = input.model;
     let has_next_step = |subject: &Subject| {
-        let mut faults = known
+        let mut faults = other_conditions
             .iter()
             .filter(|fault| fault.is_fault() && !is_side_issue(fault));
         faults.any(|fault| fault.subject == *subject && fault.has_next_step())
@@ -49,11 +53,11 @@ pub(crate) fn conditions(input: &Input<'_>, known: &[Condition]) -> Vec<Conditio
                 overdue.deadline.as_secs(),
                 overdue.cause
             );
-            let own = known.iter().find(|wait| {
+            let wait_condition = other_conditions.iter().find(|wait| {
                 (wait.code, &wait.subject) == (overdue.code, subject)
                     && wait.needs_operator()
             });
-            let remedies = own.map_or_else(
+            let remedies = wait_condition.map_or_else(
                 || vec![remedy(model, subject, overdue.code)],
                 |wait| wait.remedies.clone(),
             );

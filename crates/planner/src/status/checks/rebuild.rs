@@ -65,10 +65,10 @@ fn missing_copy(model: &Model, facts: &ComponentFacts) -> Option<Condition> {
         let cause =
             format!("{cause}. Their copies need a key that you keep off this host");
         if has_cas {
-            let ((option, key), keep_key) = facts.current_ca_key();
+            let ((option, key), keep_key_advice) = facts.current_ca_key();
             fixable_condition(
                 Code::NoStateCopy,
-                format!("{cause}. {keep_key}"),
+                format!("{cause}. {keep_key_advice}"),
                 facts.set_at_start(&[(option, &key)]),
             )
         } else {

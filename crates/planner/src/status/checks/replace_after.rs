@@ -74,6 +74,7 @@ fn reason(model: &Assessment<'_>, pod: SlotName) -> Option<String> {
     Some(reason.to_owned())
 }
 
+/// Returns what blocks the replacement of a member whose `service.replace_after` timer has expired.
 fn obstacle_when_due(model: &Assessment<'_>, pod: SlotName) -> Option<String> {
     if model.clock < policy::due_at(model, &model.state.slots()[pod])? {
         return None;

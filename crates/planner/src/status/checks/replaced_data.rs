@@ -34,19 +34,19 @@ pub(super) fn newer_data(
 /// that hold the data.
 pub(super) fn notes(model: &Model) -> impl Iterator<Item = Condition> {
     let state = &model.state;
-    to_be_saved(state).map(|data| {
-        let copies = state.copies_of(data);
+    to_be_saved(state).map(|replaced| {
+        let copies = state.copies_of(replaced);
         let mut volumes: Vec<String> = copies.unsaved().map(|(volume, _)| format!("{} on {}", volume.pod(), volume.placement().hostname)).collect();
         volumes.dedup();
-        let (id, volumes) = (data.cluster_id, volumes.join(", "));
-        let kept = format!(
+        let (id, volumes) = (replaced.cluster_id, volumes.join(", "));
+        let description = format!(
             "The data from before a restore (cluster {id}) is in no backup yet. It is kept on the volumes \
              of {volumes}"
         );
-        match &data.failures.last {
-            None => Condition::of_service(Code::MemberNote, kept),
+        match &replaced.failures.last {
+            None => Condition::of_service(Code::MemberNote, description),
             Some(why) => {
-                let cause = format!("{kept}. The scheduler keeps trying to save it: {why}");
+                let cause = format!("{description}. The scheduler keeps trying to save it: {why}");
                 let discard = Remedy::command("To delete it instead, run", Action::DiscardKeptData);
                 Condition::of_service(Code::UnsavedData, cause).with([discard.only_if(Precondition::DataNotNeeded)])
             }

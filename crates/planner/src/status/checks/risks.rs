@@ -126,30 +126,30 @@ fn deleted_data(model: &Assessment<'_>, pod: SlotName) -> Condition {
         format!("{pod} runs on deleted data files, and would not survive a restart");
     let condition = Condition::new(Code::DataDeleted, pod, cause);
     // If etcd has exited, the deleted files are gone with it, and there is nothing left to copy.
-    let answers = model.responds(pod);
-    if !answers || pod.is_leaving() || model.state.slots()[pod].is_to_be_replaced() {
+    let responds = model.responds(pod);
+    if !responds || pod.is_leaving() || model.state.slots()[pod].is_to_be_replaced() {
         return condition;
     }
-    let validate = |place| {
+    let validate = |location| {
         replacement::validate(
             model,
             pod,
             ReplaceOptions {
-                place,
+                place: location,
                 force: false,
             },
             ReplaceCause::Operator,
         )
     };
-    let copy = |action: Action| {
+    let copy_remedy = |action: Action| {
         Remedy::new(
             format!("Run {action} while its data can still be copied"),
             [action],
         )
     };
     let remedy = match (validate(NewPlace::InPlace), validate(NewPlace::Any)) {
-        (Ok(_), _) => copy(Action::ResetPod { pod: Pod(pod) }),
-        (_, Ok(_)) => copy(Action::replace(pod)),
+        (Ok(_), _) => copy_remedy(Action::ResetPod { pod: Pod(pod) }),
+        (_, Ok(_)) => copy_remedy(Action::replace(pod)),
         (_, Err(refusal)) => {
             let (backup, is_alone) =
                 (Action::CreateBackup, quorum::voters(&model.state) == [pod]);

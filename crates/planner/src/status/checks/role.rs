@@ -81,12 +81,12 @@ pub fn quota_shortage(
 ) -> Option<(String, Remedy)> {
     let round = |amount: f64| (amount * 1000.0).round() / 1000.0;
     role.headroom.iter().find_map(|quota| {
-        let (role, resource, left) = (&quota.role, &quota.resource, round(quota.left));
-        let has: f64 = reserved.iter().map(|needs| amount(needs, resource)).sum();
-        let needed = round(amount(needs, resource) * f64::from(members) - has);
+        let (role, resource, unused) = (&quota.role, &quota.resource, round(quota.left));
+        let already_reserved: f64 = reserved.iter().map(|needs| amount(needs, resource)).sum();
+        let needed = round(amount(needs, resource) * f64::from(members) - already_reserved);
         let unit = if resource == "cpus" { "" } else { "MB of " };
-        let cause = format!("The quota of role {role} leaves {left} {unit}{resource} of the {needed} needed");
-        (left < needed).then(|| (cause, Remedy::manual(format!("Raise the Mesos quota of role {role}"))))
+        let cause = format!("The quota of role {role} leaves {unused} {unit}{resource} of the {needed} needed");
+        (unused < needed).then(|| (cause, Remedy::manual(format!("Raise the Mesos quota of role {role}"))))
     })
 }
 
@@ -99,7 +99,7 @@ pub(super) fn with_quota(input: &Input<'_>, wait: Condition) -> Condition {
     };
     let slot = wait.pod().and_then(|pod| model.state.slots().get(pod));
     let reserved = slot.and_then(|slot| Some(slot.placement()?.needs));
-    let has = match wait.code {
+    let already_reserved = match wait.code {
         Code::NoRoomToGrow | Code::NoPlaceToMove => reserved,
         Code::NoOffer
         | Code::NoSuitableOffer
@@ -108,7 +108,12 @@ pub(super) fn with_quota(input: &Input<'_>, wait: Condition) -> Condition {
         Code::Overdue if slot.is_some() && reserved.is_none() => None,
         _ => return wait,
     };
-    match quota_shortage(&facts.role, &model.target.needs, 1, has.as_slice()) {
+    match quota_shortage(
+        &facts.role,
+        &model.target.needs,
+        1,
+        already_reserved.as_slice(),
+    ) {
         Some((cause, remedy)) => Condition {
             cause: format!("{}. {cause}", wait.cause),
             remedies: vec![remedy],

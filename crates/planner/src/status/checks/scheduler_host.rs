@@ -29,6 +29,7 @@ pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
 /// no conditions of their own.
 pub(crate) struct HostTrouble {
     condition: Condition,
+    /// The voters to which the scheduler's requests fail because of this trouble.
     affected: Vec<SlotName>,
     affects_majority: bool,
 }

@@ -47,17 +47,17 @@ fn authentication_differs(model: &Model) -> Option<Condition> {
 /// Reports members whose peer URL was changed by hand. Such a member keeps working while it can
 /// dial the other members, but they cannot reach it.
 fn peer_urls(model: &Assessment<'_>) -> Vec<Condition> {
-    let listed = member_list::members_now(model).unwrap_or_default();
+    let listed_members = member_list::members_now(model).unwrap_or_default();
     let mut conditions = Vec::new();
     for (pod, slot) in model.state.slots().iter() {
-        let Some(recorded) = slot.membership().enrolled() else {
+        let Some(enrolled) = slot.membership().enrolled() else {
             continue;
         };
         if slot.has_moved() {
             continue;
         }
-        let (id, url) = (recorded.member_id, &recorded.peer_url);
-        let member = listed.iter().find(|member| member.member_id == id);
+        let (id, url) = (enrolled.member_id, &enrolled.peer_url);
+        let member = listed_members.iter().find(|member| member.member_id == id);
         if let Some(member) = member.filter(|member| !member.peer_urls.contains(url)) {
             let cause = format!(
                 "its peer URL was changed by hand to {}",

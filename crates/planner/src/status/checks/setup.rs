@@ -43,11 +43,11 @@ fn database(model: &Model) -> Vec<Condition> {
         let cause = format!(
             "The database has {size} MB and a member {memory} MB of memory, so reads wait for the disk and a start takes minutes"
         );
-        let enough = (size * 3 / 2).next_multiple_of(256).to_string();
+        let suggested_memory = (size * 3 / 2).next_multiple_of(256).to_string();
         conditions.push(fixable_condition(
             Code::DatabaseExceedsMemory,
             cause,
-            Action::set(&[("node.mem", &enough)]),
+            Action::set(&[("node.mem", &suggested_memory)]),
         ));
     }
     conditions
@@ -146,7 +146,7 @@ fn encryption(model: &Model, facts: &ComponentFacts) -> Option<Condition> {
 /// disabled first, because the CA can change only while no member has certificates.
 fn self_signed(model: &Model, facts: &ComponentFacts) -> Condition {
     let (target, state) = (&model.target, &model.state);
-    let (step, fix) = if target.tls != TlsStage::Off {
+    let (instruction, fix) = if target.tls != TlsStage::Off {
         (
             "To change to a CA, disable TLS first",
             Action::set(&[("etcd.tls_enabled", "false")]),
@@ -167,7 +167,7 @@ fn self_signed(model: &Model, facts: &ComponentFacts) -> Condition {
     };
     fixable_condition(
         Code::SelfSigned,
-        format!("Self-signed certificates authenticate nobody. {step}"),
+        format!("Self-signed certificates authenticate nobody. {instruction}"),
         fix,
     )
 }
@@ -176,9 +176,9 @@ fn availability(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
     let (target, state) = (&model.target, &model.state);
     let mut zones: BTreeMap<Option<&str>, Vec<SlotName>> = BTreeMap::new();
     for (pod, slot) in state.slots().iter().filter(|(pod, _)| !pod.is_leaving()) {
-        if let Some(place) = slot.placement() {
+        if let Some(placement) = slot.placement() {
             zones
-                .entry(place.domain.as_ref().map(|domain| domain.zone.as_str()))
+                .entry(placement.domain.as_ref().map(|domain| domain.zone.as_str()))
                 .or_default()
                 .push(pod);
         }
@@ -223,12 +223,12 @@ fn state_on_one_disk(model: &Model, facts: &ComponentFacts) -> Option<Condition>
     }
     .to_owned();
     let mut options = vec![("scheduler.zookeeper", "ZK_URL")];
-    let ((key_option, key), keep_key) = facts.current_ca_key();
+    let ((key_option, key), keep_key_advice) = facts.current_ca_key();
     let has_cas = model.target.tls.has_certificates()
         && facts.options.signer() == Signer::Scheduler;
     if has_cas && !facts.rebuild.has_key {
         options.insert(0, (key_option, &key));
-        cause = format!("{cause}. {keep_key}");
+        cause = format!("{cause}. {keep_key_advice}");
     }
     Some(fixable_condition(
         Code::StateOnOneDisk,

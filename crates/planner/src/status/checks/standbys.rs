@@ -8,12 +8,14 @@ pub(super) fn conditions(facts: &ComponentFacts) -> Vec<Condition> {
     [restarts(facts), standby_files(facts), standbys(facts)].concat()
 }
 
-fn restart_condition(code: Code, cause: String, step: &str) -> Condition {
+fn restart_condition(code: Code, cause: String, instruction: &str) -> Condition {
     let restart = Action::Shell {
         command: "systemctl restart etcd-mesos".to_owned(),
     };
-    Condition::of_service(code, cause)
-        .with([Remedy::manual(step), Remedy::command("There, run", restart)])
+    Condition::of_service(code, cause).with([
+        Remedy::manual(instruction),
+        Remedy::command("There, run", restart),
+    ])
 }
 
 /// Reports the schedulers whose options file or binary has changed since they started. Standbys are
@@ -27,22 +29,23 @@ fn restarts(facts: &ComponentFacts) -> Vec<Condition> {
             "Restart it before the active scheduler",
         )
     });
-    let step = if facts.standbys.is_empty() {
+    let instruction = if facts.standbys.is_empty() {
         "Restart it to apply the change"
     } else {
         "Make the same change on the standbys and restart them. When they are ready, restart this one"
     };
-    let all = standbys.chain([(
+    let schedulers = standbys.chain([(
         format!("{}, which is active,", facts.process.name),
         &facts.process.changed_files,
-        step,
+        instruction,
     )]);
-    all.filter(|(_, files, _)| !files.is_empty() && !facts.process.is_on_dcos)
-        .map(|(name, files, step)| {
+    schedulers
+        .filter(|(_, files, _)| !files.is_empty() && !facts.process.is_on_dcos)
+        .map(|(name, files, instruction)| {
             restart_condition(
                 Code::RestartNeeded,
                 format!("Changed since {name} started: {}", files.join(", ")),
-                step,
+                instruction,
             )
         })
         .collect()
@@ -61,8 +64,8 @@ fn is_newer(version: &str, than: &str) -> bool {
 fn standbys(facts: &ComponentFacts) -> Vec<Condition> {
     let (standbys, own_version) = (&facts.standbys, facts.process.version);
     let mut conditions = Vec::new();
-    let mut add = |code, cause: String, step: &str| {
-        conditions.push(restart_condition(code, cause, step))
+    let mut add = |code, cause: String, instruction: &str| {
+        conditions.push(restart_condition(code, cause, instruction))
     };
     if facts.options.scheduler.standby && standbys.is_empty() {
         let cause = "scheduler.standby is set, but no other scheduler stands by";
@@ -96,7 +99,7 @@ fn standbys(facts: &ComponentFacts) -> Vec<Condition> {
                 "A takeover by the standby ({label}) would change {}",
                 differences.join("; ")
             );
-            let step = if standby
+            let instruction = if standby
                 .version
                 .as_deref()
                 .is_some_and(|other| is_newer(other, own_version))
@@ -107,7 +110,7 @@ fn standbys(facts: &ComponentFacts) -> Vec<Condition> {
             } else {
                 format!("To apply that, restart {}", facts.process.name)
             };
-            add(Code::StandbyDiffers, cause, &step);
+            add(Code::StandbyDiffers, cause, &instruction);
         }
     }
     conditions

@@ -107,7 +107,8 @@ fn of_pod(
     pod: SlotName,
     reason: &WaitingReason,
 ) -> Option<Condition> {
-    let of_plan = |plan: PlanName| condition(Subject::Plan(plan.to_string()), reason);
+    let plan_condition =
+        |plan: PlanName| condition(Subject::Plan(plan.to_string()), reason);
     Some(match reason.condition_code() {
         // These conditions are reported by checks of their own.
         Code::DataDeleted
@@ -132,8 +133,8 @@ fn of_pod(
         // before the next restore.
         Code::DataMissing if model.state.lifecycle().lacks_source() => return None,
         Code::EarlierService => condition(Subject::Service, reason),
-        Code::ClientsSwitch => of_plan(PlanName::SwitchTls),
-        Code::ClientsRenew => of_plan(PlanName::RotateCa),
+        Code::ClientsSwitch => plan_condition(PlanName::SwitchTls),
+        Code::ClientsRenew => plan_condition(PlanName::RotateCa),
         _ => with_remedies(model, pod, condition(pod, reason)),
     })
 }
@@ -141,11 +142,11 @@ fn of_pod(
 /// Adds the remedies that depend on the model, which a waiting reason cannot supply by itself.
 pub(super) fn with_remedies(
     model: &Assessment<'_>,
-    index: SlotName,
+    slot_name: SlotName,
     mut condition: Condition,
 ) -> Condition {
-    let pod = Pod(index);
-    let host = model.state.slots().get(index).and_then(Slot::hostname);
+    let pod = Pod(slot_name);
+    let host = model.state.slots().get(slot_name).and_then(Slot::hostname);
     let host = host.map(|host| host.0).unwrap_or_default();
     let replace = Action::replace(pod.0);
     let logs = Action::logs(pod.0);
@@ -171,7 +172,7 @@ pub(super) fn with_remedies(
 
         Code::BackOff | Code::VolumeUnusable
             if model.has_quorum()
-                && model.state.volume_fault(index) == Some(VolumeFault::Foreign) =>
+                && model.state.volume_fault(slot_name) == Some(VolumeFault::Foreign) =>
         {
             let reset = Action::ResetPod { pod };
             let text = format!(
@@ -179,16 +180,16 @@ pub(super) fn with_remedies(
             );
             vec![Remedy::new(text, [reset]).only_if(Precondition::DataNotNeeded)]
         }
-        Code::BackOff if is_starting_with_new_options(model, index) => {
+        Code::BackOff if is_starting_with_new_options(model, slot_name) => {
             vec![Remedy::command(
                 "If the new options are the cause, roll them back with",
                 Action::CancelUpdate,
             )]
         }
-        Code::BackOff if may_recover_by_itself(model, index) => Vec::new(),
+        Code::BackOff if may_recover_by_itself(model, slot_name) => Vec::new(),
         Code::BackOff | Code::VolumeUnusable => {
             let restart = Action::RestartPod { pod };
-            let logs = Action::executor_logs(index);
+            let logs = Action::executor_logs(slot_name);
             let text = format!(
                 "Correct the failure that {logs} shows on agent {host}, then run {restart}"
             );
@@ -198,7 +199,7 @@ pub(super) fn with_remedies(
                     .only_if(Precondition::NothingElseHelps),
             ]
         }
-        Code::NoAgentLeft if is_replaced_in_place(model, index) => {
+        Code::NoAgentLeft if is_replaced_in_place(model, slot_name) => {
             condition.remedies.clear();
             let text = format!(
                 "Bring back agent {host}. To use another agent instead, first run"

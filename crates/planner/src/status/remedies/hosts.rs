@@ -30,12 +30,12 @@ pub(crate) fn repairs(
     model: &Assessment<'_>,
     pods: impl IntoIterator<Item = SlotName>,
 ) -> Vec<Remedy> {
-    let (mut remedies, mut forgotten) = (Vec::new(), Vec::new());
+    let (mut remedies, mut forgotten_reservations) = (Vec::new(), Vec::new());
     for pod in pods {
         let Some(placement) = placement_with_data(model, pod) else {
             continue;
         };
-        let task = match volume_fault(model, pod) {
+        let instruction = match volume_fault(model, pod) {
             None | Some(VolumeFault::Damaged) => continue,
             Some(
                 VolumeFault::Unwritable | VolumeFault::Unusable | VolumeFault::Foreign,
@@ -48,16 +48,16 @@ pub(crate) fn repairs(
             Some(VolumeFault::Missing)
                 if is_not_offered(model, pod, VOLUME_IS_OFFERED_WITHIN) =>
             {
-                forgotten.push((pod, placement));
+                forgotten_reservations.push((pod, placement));
                 "If only a disk is missing, mount it"
             }
             Some(VolumeFault::Missing) => "Mount the disk with the missing data",
         };
-        remedies.push(repair(model, pod, &placement.hostname, task));
+        remedies.push(repair(model, pod, &placement.hostname, instruction));
     }
     // Advise salvaging only without a quorum. A cluster with a quorum has every write, and a
     // restore would lose the newest ones.
-    let salvage = match salvage(&forgotten) {
+    let salvage = match salvage(&forgotten_reservations) {
         Some(_) if model.has_quorum() => None,
         advice => advice,
     };
@@ -78,22 +78,22 @@ fn placement_with_data(model: &Model, pod: SlotName) -> Option<&Placement> {
     slot?.placement()
 }
 
-fn repair(model: &Model, pod: SlotName, host: &Hostname, task: &str) -> Remedy {
+fn repair(model: &Model, pod: SlotName, host: &Hostname, instruction: &str) -> Remedy {
     // Do not advise a restart on an unreachable agent. It would be refused, which would hide the
     // remedies that follow.
     if model.is_unreachable(pod) {
         return Remedy::manual(format!(
-            "{task} on agent {host}, and bring the agent back"
+            "{instruction} on agent {host}, and bring the agent back"
         ));
     }
     let restart = Action::RestartPod { pod: Pod(pod) };
-    let text = format!("{task} on agent {host}, then run {restart}");
+    let text = format!("{instruction} on agent {host}, then run {restart}");
     let host = host.0.clone();
     Remedy::new(text, [Action::RepairHost { host }, restart])
 }
 
 /// Returns advice on how to salvage the data of reservations that their agents have forgotten.
-fn salvage(forgotten: &[(SlotName, &Placement)]) -> Option<Remedy> {
+fn salvage(forgotten_reservations: &[(SlotName, &Placement)]) -> Option<Remedy> {
     let directory = |placement: &Placement| {
         // In directory names, Mesos replaces the slashes of a role with spaces.
         let role = placement
@@ -103,7 +103,7 @@ fn salvage(forgotten: &[(SlotName, &Placement)]) -> Option<Remedy> {
             .replace('/', " ");
         format!("{role}/{}", placement.volume_id)
     };
-    let whereabouts = match forgotten {
+    let whereabouts = match forgotten_reservations {
         [] => return None,
         [(pod, placement)] => format!(
             "Agent {} no longer knows the reservation of {pod}. The data may still be in WORK_DIR/volumes/roles/{} there",
@@ -147,8 +147,8 @@ pub(crate) fn as_last_resort(mut remedies: Vec<Remedy>) -> Vec<Remedy> {
 /// Returns `None` if the host is already declared gone, or the `recovery` plan is paused.
 pub(crate) fn if_host_is_lost(model: &Model, pod: SlotName) -> Option<Remedy> {
     let placement = model.placement(pod)?;
-    let answers = model.responds(pod);
-    let may_be_lost = is_host_away(model, pod) && !answers;
+    let responds = model.responds(pod);
+    let may_be_lost = is_host_away(model, pod) && !responds;
     if !may_be_lost || placement.notes.host_gone || is_recovery_paused(model) {
         return None;
     }
@@ -210,6 +210,7 @@ pub(crate) fn restart_remedy(
     (!is_requested).then(|| restart_if_hanging(pod))
 }
 
+/// Advises restarting this pod if its log shows no progress.
 pub(crate) fn restart_if_hanging(pod: SlotName) -> Remedy {
     let pod = Pod(pod);
     let (logs, restart) = (Action::logs(pod.0), Action::RestartPod { pod });

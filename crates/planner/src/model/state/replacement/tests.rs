@@ -102,7 +102,7 @@ fn pod_in(state: &Replacement) -> Slots {
 /// Returns the name of each input, with the state that it leads to from `state`, or `None` if it
 /// does not apply.
 fn transitions(state: &Replacement) -> Vec<(String, Option<Replacement>)> {
-    let mut all: Vec<_> = inputs()
+    let mut results: Vec<_> = inputs()
         .map(|input| (variant(&input), state.next(input)))
         .collect();
 
@@ -112,9 +112,9 @@ fn transitions(state: &Replacement) -> Vec<(String, Option<Replacement>)> {
     for (input, slots) in [("SlotAdded", added), ("SlotRemoved", removed)] {
         let oldest = slots.values().next_back().unwrap();
         let next = (slots != pod_in(state)).then(|| oldest.replacement.clone());
-        all.push((input.to_owned(), next));
+        results.push((input.to_owned(), next));
     }
-    all
+    results
 }
 
 #[test]
@@ -152,11 +152,12 @@ fn every_state_and_input() {
 
 #[test]
 fn the_diagram_has_exactly_the_transitions() {
-    let note = include_str!("../../../../../../docs/development/design/member-slots.md");
-    let arrows = note
+    let design_doc =
+        include_str!("../../../../../../docs/development/design/member-slots.md");
+    let arrows = design_doc
         .lines()
         .filter_map(|line| line.trim().split_once(" : "));
-    let drawn: BTreeSet<String> = arrows
+    let documented: BTreeSet<String> = arrows
         .flat_map(|(arrow, inputs)| {
             inputs
                 .split(", ")
@@ -172,5 +173,5 @@ fn the_diagram_has_exactly_the_transitions() {
             }
         }
     }
-    assert_eq!(drawn, actual);
+    assert_eq!(documented, actual);
 }

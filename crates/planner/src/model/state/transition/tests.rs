@@ -100,9 +100,9 @@ fn name(value: &impl std::fmt::Debug) -> String {
 /// nothing.
 fn explore() -> BTreeSet<(String, String, String)> {
     let mut transitions = BTreeSet::new();
-    let mut seen = BTreeSet::new();
-    let mut open = vec![Cluster::default()];
-    while let Some(state) = open.pop() {
+    let mut visited = BTreeSet::new();
+    let mut queue = vec![Cluster::default()];
+    while let Some(state) = queue.pop() {
         for input in inputs(&state) {
             let input_name = name(&input);
             let mut next = state.clone();
@@ -119,8 +119,8 @@ fn explore() -> BTreeSet<(String, String, String)> {
             let stage = next.restore().map(|restore| &restore.stage);
             let visited_key =
                 format!("{} {} {stage:?}", label(&next), next.is_identity_unknown());
-            if next.restores <= 3 && seen.insert(visited_key) {
-                open.insert(0, next);
+            if next.restores <= 3 && visited.insert(visited_key) {
+                queue.insert(0, next);
             }
         }
     }
@@ -167,12 +167,13 @@ fn a_reseed_stays_a_reseed_if_a_later_restore_fails_its_check() {
 
 #[test]
 fn the_diagram_has_exactly_the_transitions() {
-    let note =
+    let design_doc =
         include_str!("../../../../../../docs/development/design/cluster-lifecycle.md");
-    let mut drawn = BTreeSet::new();
-    for line in note.lines() {
+    let mut documented = BTreeSet::new();
+    for line in design_doc.lines() {
         if let Some((arrow, inputs)) = line.trim().split_once(" : ") {
-            drawn.extend(inputs.split(", ").map(|input| format!("{arrow} : {input}")));
+            documented
+                .extend(inputs.split(", ").map(|input| format!("{arrow} : {input}")));
         }
     }
     // The diagram omits transitions between substates of the same lifecycle.
@@ -184,5 +185,5 @@ fn the_diagram_has_exactly_the_transitions() {
             actual.insert(format!("{state} --> {next} : {input}"));
         }
     }
-    assert_eq!(drawn, actual);
+    assert_eq!(documented, actual);
 }

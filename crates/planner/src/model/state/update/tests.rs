@@ -42,7 +42,7 @@ fn target() -> TargetId {
 }
 
 fn launch_config(stop_grace_ms: u64) -> LaunchConfig {
-    let program = Programs {
+    let binaries = Programs {
         directory: ".".into(),
         checksums: Default::default(),
         archive: None,
@@ -51,7 +51,7 @@ fn launch_config(stop_grace_ms: u64) -> LaunchConfig {
     };
     LaunchConfig {
         tuning: Default::default(),
-        program,
+        program: binaries,
         tls: TlsStage::Off,
         stop_grace_ms,
     }
@@ -191,17 +191,17 @@ fn a_rollback_skips_a_configuration_that_has_not_proved_healthy() {
 
 #[test]
 fn the_diagram_has_exactly_the_transitions() {
-    let note = include_str!(
+    let design_doc = include_str!(
         "../../../../../../docs/development/design/updates-and-downgrades.md"
     );
-    let mut drawn = BTreeSet::new();
-    for (arrow, inputs) in note
+    let mut documented = BTreeSet::new();
+    for (arrow, inputs) in design_doc
         .lines()
         .filter_map(|line| line.trim().split_once(" : "))
     {
         // Labels in parentheses mark transitions that happen without an input.
         let inputs = inputs.split(", ").filter(|input| !input.starts_with('('));
-        drawn.extend(inputs.map(|input| format!("{arrow} : {input}")));
+        documented.extend(inputs.map(|input| format!("{arrow} : {input}")));
     }
     let mut actual = BTreeSet::new();
     for state in STATES {
@@ -212,5 +212,5 @@ fn the_diagram_has_exactly_the_transitions() {
             }
         }
     }
-    assert_eq!(drawn, actual);
+    assert_eq!(documented, actual);
 }
