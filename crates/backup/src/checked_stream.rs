@@ -8,7 +8,7 @@ use futures_util::{StreamExt, TryStreamExt};
 
 use crate::{Manifest, StoreError};
 
-type Pieces<Piece> = BoxStream<'static, Result<Piece, StoreError>>;
+type Pieces<Chunk> = BoxStream<'static, Result<Chunk, StoreError>>;
 
 /// Wraps the stream of an archive so that it fails if the size or the SHA-256 checksum differs from
 /// the manifest. The last chunk is yielded only after both checks have passed.
@@ -19,49 +19,49 @@ pub(crate) fn checked(archive: Pieces<Bytes>, manifest: &Manifest) -> Pieces<Byt
         manifest.archive_bytes,
         manifest.archive_sha256.clone(),
     );
-    let pieces = stream::try_unfold(
+    let chunks = stream::try_unfold(
         start,
-        async |(mut archive, mut sum, bytes_left, expected)| {
+        async |(mut archive, mut digest, bytes_left, expected)| {
             let mismatch = || {
                 StoreError::Damaged(
                     "the archive has another checksum than its manifest".to_owned(),
                 )
             };
-            let Some(piece) = archive.try_next().await? else {
+            let Some(chunk) = archive.try_next().await? else {
                 if bytes_left > 0 {
                     return Err(StoreError::Damaged("the archive is incomplete, or not the one with its manifest's checksum".to_owned()));
                 }
-                let is_intact = hex::encode(sum.finish()) == expected;
+                let is_intact = hex::encode(digest.finish()) == expected;
                 return if is_intact { Ok(None) } else { Err(mismatch()) };
             };
             let bytes_left = bytes_left
-                .checked_sub(piece.len() as u64)
+                .checked_sub(chunk.len() as u64)
                 .ok_or_else(mismatch)?;
-            sum.update(&piece);
-            Ok(Some((piece, (archive, sum, bytes_left, expected))))
+            digest.update(&chunk);
+            Ok(Some((chunk, (archive, digest, bytes_left, expected))))
         },
     );
-    hold_back_end(pieces.boxed())
+    hold_back_end(chunks.boxed())
 }
 
 /// Delays each chunk until the next chunk or the end of the stream has arrived without an error. So
 /// a reader that knows the total length never receives all bytes of a stream that fails, and cannot
 /// mistake it for a success.
-pub fn hold_back_end<Piece: AsRef<[u8]> + Send + 'static>(
-    pieces: Pieces<Piece>,
-) -> Pieces<Piece> {
-    let pieces = pieces
-        .try_filter(|piece| std::future::ready(!piece.as_ref().is_empty()))
+pub fn hold_back_end<Chunk: AsRef<[u8]> + Send + 'static>(
+    chunks: Pieces<Chunk>,
+) -> Pieces<Chunk> {
+    let chunks = chunks
+        .try_filter(|chunk| std::future::ready(!chunk.as_ref().is_empty()))
         .fuse();
     stream::try_unfold(
-        (pieces, None),
-        |(mut pieces, held): (_, Option<Piece>)| async move {
-            let piece = match held {
-                None => pieces.try_next().await?,
+        (chunks, None),
+        |(mut chunks, held): (_, Option<Chunk>)| async move {
+            let chunk = match held {
+                None => chunks.try_next().await?,
                 held => held,
             };
-            let next = pieces.try_next().await?;
-            Ok(piece.map(|piece| (piece, (pieces, next))))
+            let next = chunks.try_next().await?;
+            Ok(chunk.map(|chunk| (chunk, (chunks, next))))
         },
     )
     .boxed()

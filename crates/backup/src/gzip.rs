@@ -25,9 +25,9 @@ pub(crate) struct Encoder {
     block: Vec<u8>,
     output: Vec<u8>,
     /// How many blocks to write uncompressed after the next block that turns out to be
-    /// incompressible. `to_store` counts down the blocks that remain of the current uncompressed
-    /// run.
+    /// incompressible.
     to_store_next: u32,
+    /// How many blocks of the current uncompressed run remain to be written.
     to_store: u32,
 }
 

@@ -16,15 +16,15 @@ pub fn is_future_dated(at_ms: u64, now_ms: u64) -> bool {
 /// the same or a higher revision.
 pub fn sort(manifests: &mut Vec<Manifest>, now_ms: u64) {
     manifests.sort_by(|one, other| one.id.cmp(&other.id));
-    let is_ahead = |it: &mut Manifest| is_future_dated(it.begun_at_ms, now_ms);
-    let mut ahead: Vec<Manifest> = manifests.extract_if(.., is_ahead).collect();
-    ahead.sort_by_key(|it| it.revision);
+    let is_misdated = |it: &mut Manifest| is_future_dated(it.begun_at_ms, now_ms);
+    let mut future_dated: Vec<Manifest> = manifests.extract_if(.., is_misdated).collect();
+    future_dated.sort_by_key(|it| it.revision);
     let mut rest = std::mem::take(manifests).into_iter().peekable();
-    for late in ahead {
-        while let Some(next) = rest.next_if(|it| it.revision < late.revision) {
+    for misdated in future_dated {
+        while let Some(next) = rest.next_if(|it| it.revision < misdated.revision) {
             manifests.push(next);
         }
-        manifests.push(late);
+        manifests.push(misdated);
     }
     manifests.extend(rest);
 }

@@ -57,7 +57,7 @@ impl Connector {
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let unusable = |why: reqwest::Error| Error::Generic {
+        let build_error = |why: reqwest::Error| Error::Generic {
             store: "HTTP",
             // Report the underlying cause, because the message of the `reqwest` error is only
             // "builder error".
@@ -77,12 +77,14 @@ impl HttpConnector for Connector {
                         .read_timeout(crate::connecting::READ_TIMEOUT)
                         .build()
                 });
-                HttpClient::new(default_client.map_err(unusable)?)
+                HttpClient::new(default_client.map_err(build_error)?)
             }
             None => ReqwestConnector::default().connect(options)?,
         };
         Ok(HttpClient::new(UploadService {
-            upload_client: builder().and_then(ClientBuilder::build).map_err(unusable)?,
+            upload_client: builder()
+                .and_then(ClientBuilder::build)
+                .map_err(build_error)?,
             default_client,
             stall_timeout: self.stall_timeout,
             checksum: self.checksum.clone(),
@@ -157,9 +159,9 @@ impl HttpService for UploadService {
         let response = async {
             let answer = self.upload_client.execute(request).await?;
             let (status, headers) = (answer.status(), answer.headers().clone());
-            let mut whole = HttpResponse::new(answer.bytes().await?.into());
-            (*whole.status_mut(), *whole.headers_mut()) = (status, headers);
-            Ok(whole)
+            let mut buffered = HttpResponse::new(answer.bytes().await?.into());
+            (*buffered.status_mut(), *buffered.headers_mut()) = (status, headers);
+            Ok(buffered)
         };
         let mut response = pin!(response);
         loop {
@@ -196,19 +198,19 @@ mod tests {
     const LENGTH: usize = 24 << 20;
     const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-    /// Uploads a part of `LENGTH` bytes to a server that slowly reads `read` bytes of it. The
-    /// server responds only if that is the whole part.
-    async fn send(read: usize) -> Result<u16, HttpErrorKind> {
+    /// Uploads a part of `LENGTH` bytes to a server that slowly reads `bytes_to_read` bytes of it.
+    /// The server responds only if that is the whole part.
+    async fn send(bytes_to_read: usize) -> Result<u16, HttpErrorKind> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/part", listener.local_addr().unwrap());
         let serving = tokio::spawn(async move {
             let (mut client, _) = listener.accept().await.unwrap();
-            let (mut piece, mut left) = (vec![0; 256 << 10], read);
+            let (mut piece, mut left) = (vec![0; 256 << 10], bytes_to_read);
             while left > 0 {
                 tokio::time::sleep(Duration::from_millis(30)).await;
                 left = left.saturating_sub(client.read(&mut piece).await.unwrap());
             }
-            if read == LENGTH {
+            if bytes_to_read == LENGTH {
                 let answer = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
                 client.write_all(answer).await.unwrap();
             }

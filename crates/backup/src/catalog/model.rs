@@ -93,11 +93,13 @@ impl World {
         self.service.cluster.clone().unwrap().id
     }
 
+    /// Returns the newest revision of the current cluster, and the data at that revision.
     fn tip(&self) -> (i64, Data) {
         let (revision, data) = self.runs[&self.current()].data.last_key_value().unwrap();
         (*revision, *data)
     }
 
+    /// Advances the clock by one second, and returns the new time.
     fn tick(&mut self) -> u64 {
         self.now_ms += 1000;
         self.now_ms
@@ -155,8 +157,8 @@ impl World {
         let id = self.current();
         let revision = self.tip().0 + 1;
         let written_ms = self.tick();
-        let run = self.runs.get_mut(&id).unwrap();
-        run.data.insert(
+        let history = self.runs.get_mut(&id).unwrap();
+        history.data.insert(
             revision,
             Data {
                 hash: self.rng.u64(..),
@@ -343,9 +345,9 @@ fn random_histories() {
     let seeds =
         std::env::var("ETCD_CATALOG_SEEDS").map_or(50, |seeds| seeds.parse().unwrap());
     let mut checked = BTreeMap::new();
-    let first: u64 =
+    let first_seed: u64 =
         std::env::var("PROPTEST_RNG_SEED").map_or(1, |seed| seed.parse().unwrap());
-    for seed in first..first + seeds {
+    for seed in first_seed..first_seed + seeds {
         let run = std::panic::catch_unwind(|| {
             let mut world = World {
                 checked,

@@ -31,6 +31,7 @@ impl Catalog {
             .filter(|entry| entry.manifest.is_placeholder())
     }
 
+    /// Returns the newest backup without a usable manifest, as the last resort for `latest`.
     pub(super) fn latest_without_manifest(&self) -> Option<Latest> {
         let newest = self.placeholders().rfind(|entry| {
             entry
@@ -45,6 +46,8 @@ impl Catalog {
         })
     }
 
+    /// Adds to `latest` the newer backups that cannot be restored, and notes about other data that
+    /// may be newer.
     pub(super) fn with_omissions(&self, mut latest: Latest) -> Latest {
         let (chosen, at_ms) = (&*latest.point.base.cluster_id, time_of(&latest.point));
         let newer = self.placeholders().filter(|entry| {
@@ -57,7 +60,7 @@ impl Catalog {
         });
         let newer = self.with_defects(newer);
         latest.skipped.extend(newer);
-        let is_named = |entry: &Entry| {
+        let is_already_skipped = |entry: &Entry| {
             latest
                 .skipped
                 .iter()
@@ -69,7 +72,7 @@ impl Catalog {
                 && entry.manifest.cluster_id != chosen
                 && self.may_continue(&entry.manifest.cluster_id, Some(chosen))
                 && !self.may_be_intact(entry)
-                && !is_named(entry)
+                && !is_already_skipped(entry)
         });
         let damaged = self.with_defects(damaged);
         latest.skipped.extend(damaged);
@@ -162,12 +165,12 @@ impl Catalog {
     /// Returns a warning about the newest backup without a usable manifest. Retention never deletes
     /// such a backup, so an operator has to repair or delete it.
     pub(super) fn placeholder_warning(&self) -> Option<Warning> {
-        let mut own = self.placeholders().filter(|entry| {
+        let mut placeholders = self.placeholders().filter(|entry| {
             let folder = &entry.manifest.cluster_id;
             self.manages(folder) || self.may_continue(folder, None)
         });
-        let Entry { id, manifest, .. } = own.next_back()?;
-        let others = match own.count() {
+        let Entry { id, manifest, .. } = placeholders.next_back()?;
+        let others = match placeholders.count() {
             0 => String::new(),
             count => format!(". `backup list` has {count} more of this kind"),
         };

@@ -37,6 +37,7 @@ fn describe(point: Point) -> String {
     }
 }
 
+/// Formats the candidates as a comma-separated list of the IDs that an operator can type.
 fn choices(candidates: &[(TimelineId, String)]) -> String {
     let choices = candidates
         .iter()
@@ -77,6 +78,8 @@ pub struct Located<'a> {
     pub notes: Vec<String>,
     timeline: Timeline<'a>,
     point: Point,
+    /// The full backup that the operator has named, which is tried first as the base of the
+    /// recovery point.
     named: Option<&'a Manifest>,
 }
 
@@ -156,17 +159,19 @@ impl Catalog {
         Ok(self.with_omissions(latest))
     }
 
+    /// Resolves `latest` among the backups that have a usable manifest.
     pub(super) fn latest_with_manifest(&self) -> Result<Latest, ResolveError> {
-        let own = self.lineage_backups();
-        if (self.is_new() || own.is_empty())
+        let own_backups = self.lineage_backups();
+        if (self.is_new() || own_backups.is_empty())
             && let Some(latest) = self.latest_of_predecessor()?
         {
             return Ok(latest);
         }
-        let newest = |accepts: &dyn Fn(&Entry) -> bool| {
-            own.iter()
+        let newest = |is_eligible: &dyn Fn(&Entry) -> bool| {
+            own_backups
+                .iter()
                 .enumerate()
-                .filter(|(_, entry)| accepts(entry))
+                .filter(|(_, entry)| is_eligible(entry))
                 .max_by_key(|(_, entry)| entry.manifest.doubt.is_none())
         };
         let (position, best) =
@@ -192,7 +197,7 @@ impl Catalog {
             .newest_point(&point.base.cluster_id)
             .filter(|newer| newer.revision > point.revision);
         Ok(Latest {
-            skipped: self.with_defects(own[position + 1..].iter().copied()),
+            skipped: self.with_defects(own_backups[position + 1..].iter().copied()),
             notes: Vec::from_iter(newer.map(|newer| {
                 format!("The recovery point {newer} is newer than this full backup.")
             })),
@@ -217,24 +222,26 @@ impl Catalog {
             .collect()
     }
 
+    /// Resolves `latest` to the data of the earlier installation that this one replaces, or returns
+    /// `None` if there is no such installation.
     fn latest_of_predecessor(&self) -> Result<Option<Latest>, ResolveError> {
-        let Some(lost) = self.predecessor() else {
+        let Some(predecessor) = self.predecessor() else {
             return Ok(None);
         };
         let choice = |id: &TimelineId| {
             Some((id.clone(), self.latest_of_lost(id)?.point.to_string()))
         };
-        let mut others: Vec<_> = lost
+        let mut others: Vec<_> = predecessor
             .concurrent
             .iter()
             .filter_map(|span| choice(&span.id))
             .collect();
-        if lost.is_ambiguous() {
-            others.extend(choice(&lost.span.id));
+        if predecessor.is_ambiguous() {
+            others.extend(choice(&predecessor.span.id));
             return Err(ResolveError::Ambiguous(others));
         }
         let mut latest = self
-            .latest_of_lost(&lost.span.id)
+            .latest_of_lost(&predecessor.span.id)
             .ok_or(ResolveError::Empty)?;
         if !others.is_empty() {
             latest.notes.push(format!(
@@ -245,15 +252,16 @@ impl Catalog {
         Ok(Some(latest))
     }
 
+    /// Resolves `latest` to the newest recovery point of the cluster `id`, which no longer serves.
     pub(super) fn latest_of_lost(&self, id: &str) -> Option<Latest> {
         // Safety backups count only for the current cluster. Those of an earlier cluster have data
         // that an operator chose to replace.
-        let counts = |entry: &Entry| self.is_current(id) || entry.continues_data();
+        let is_eligible = |entry: &Entry| self.is_current(id) || entry.continues_data();
         let stored = self.highest_point(id, View::Stored, i64::MAX, &|entry| {
-            counts(entry) && self.may_be_intact(entry)
+            is_eligible(entry) && self.may_be_intact(entry)
         })?;
         let restorable = self.highest_point(id, View::Restorable, i64::MAX, &|entry| {
-            counts(entry) && self.includes(View::Restorable, entry)
+            is_eligible(entry) && self.includes(View::Restorable, entry)
         });
         let point = restorable.unwrap_or_else(|| stored.clone());
         let mut skipped = self.with_defects(self.backups_of(id).filter(|entry| {
@@ -345,16 +353,18 @@ impl Catalog {
         best
     }
 
+    /// Returns the recovery point of the timeline `id` with the highest revision up to
+    /// `max_revision`, built on a full backup for which `is_eligible` is true.
     fn highest_point(
         &self,
         id: &str,
         view: View,
-        limit: i64,
-        accepts: &dyn Fn(&Entry) -> bool,
+        max_revision: i64,
+        is_eligible: &dyn Fn(&Entry) -> bool,
     ) -> Option<RecoveryPoint> {
-        let bases = self
-            .backups_of(id)
-            .filter(|entry| entry.manifest.revision <= limit && accepts(entry));
+        let bases = self.backups_of(id).filter(|entry| {
+            entry.manifest.revision <= max_revision && is_eligible(entry)
+        });
         // The backup with the highest revision is enough. If segments led further from an older
         // backup, they would also continue this backup.
         let base = &bases.max_by_key(|entry| entry.manifest.revision)?.manifest;
@@ -362,7 +372,11 @@ impl Catalog {
             bases: vec![base],
             ..self.timeline(id, view)
         };
-        build(&timeline, base, timeline.ranges().pop()?.last.min(limit))
+        build(
+            &timeline,
+            base,
+            timeline.ranges().pop()?.last.min(max_revision),
+        )
     }
 
     /// Whether a time or revision lies after the last stored change of the current cluster, and so
@@ -376,7 +390,7 @@ impl Catalog {
     }
 
     /// Finds the range of restorable revisions that contains a time or revision. It searches the
-    /// backups of the `named` backup's cluster if one is given, and otherwise those of this
+    /// backups of `named_backup`'s cluster if one is given, and otherwise those of this
     /// installation's clusters and their predecessors.
     ///
     /// Files that need another encryption key or a newer etcd are used as a last resort, so that
@@ -388,11 +402,11 @@ impl Catalog {
     /// which one is meant.
     pub fn locate<'a>(
         &'a self,
-        named: Option<&'a Manifest>,
+        named_backup: Option<&'a Manifest>,
         point: Point,
     ) -> Result<Located<'a>, ResolveError> {
-        let candidates: Vec<(&str, Relation)> = match named {
-            Some(named) => vec![(&named.cluster_id, Relation::Recorded)],
+        let candidates: Vec<(&str, Relation)> = match named_backup {
+            Some(named_backup) => vec![(&named_backup.cluster_id, Relation::Recorded)],
             None => self.lineage().iter().filter(|ancestor| {
                 let is_past = !matches!(point, Point::Time(at_ms) if at_ms >= ancestor.until_ms);
                 self.is_continuous(&ancestor.span.id) && (is_past || ancestor.relation == Relation::Predecessor)
@@ -401,7 +415,7 @@ impl Catalog {
         let mut found = candidates.iter().filter_map(|(id, relation)| {
             let mut views = [View::Restorable, View::Stored].into_iter();
             Some((
-                views.find_map(|view| self.locate_in(id, view, named, point))?,
+                views.find_map(|view| self.locate_in(id, view, named_backup, point))?,
                 *relation,
             ))
         });
@@ -446,20 +460,21 @@ impl Catalog {
         &'a self,
         id: &'a str,
         view: View,
-        named: Option<&'a Manifest>,
+        named_backup: Option<&'a Manifest>,
         point: Point,
     ) -> Option<Located<'a>> {
-        let named = named.filter(|named| self.defect(named).is_none());
+        let named_backup =
+            named_backup.filter(|named_backup| self.defect(named_backup).is_none());
         let mut timeline = self.timeline(id, view);
         // A safety backup, or a backup in an earlier store, serves as the base for segments only if
         // the operator names it.
-        if let Some(named) = named
+        if let Some(named_backup) = named_backup
             && matches!(point, Point::Revision(_))
         {
             let position = timeline
                 .bases
-                .partition_point(|base| base.revision <= named.revision);
-            timeline.bases.insert(position, named);
+                .partition_point(|base| base.revision <= named_backup.revision);
+            timeline.bases.insert(position, named_backup);
         }
         let range = timeline
             .ranges()
@@ -471,7 +486,7 @@ impl Catalog {
             notes: Vec::new(),
             timeline,
             point,
-            named,
+            named: named_backup,
         })
     }
 

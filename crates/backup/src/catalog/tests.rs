@@ -147,7 +147,7 @@ fn an_earlier_timeline_expires_unless_an_earlier_release_wrote_to_it() {
 
 #[test]
 fn clusters_that_ran_at_once_are_named_if_their_ancestry_is_unknown() {
-    let with = |drill_until_ms, origin| {
+    let catalog_with = |drill_until_ms, origin| {
         catalog(
             vec![backup("prod", 10), backup("drill", 20)],
             &[("prod", 10, 50), ("drill", 20, drill_until_ms)],
@@ -155,16 +155,23 @@ fn clusters_that_ran_at_once_are_named_if_their_ancestry_is_unknown() {
         )
     };
     assert_eq!(
-        with(40, Origin::Empty).latest().unwrap().point.to_string(),
+        catalog_with(40, Origin::Empty)
+            .latest()
+            .unwrap()
+            .point
+            .to_string(),
         "b10_r50"
     );
-    let error = with(60, Origin::Empty).latest().unwrap_err().to_string();
+    let error = catalog_with(60, Origin::Empty)
+        .latest()
+        .unwrap_err()
+        .to_string();
     assert!(
         error.ends_with("b10_r50 (cluster prod), b20_r60 (cluster drill)"),
         "{error}"
     );
 
-    let restored = with(40, Origin::Restored(None));
+    let restored = catalog_with(40, Origin::Restored(None));
     let error = restored
         .locate(None, Point::Time(30))
         .err()
@@ -180,18 +187,18 @@ fn clusters_that_ran_at_once_are_named_if_their_ancestry_is_unknown() {
 
 #[test]
 fn latest_of_a_serving_cluster_names_what_is_newer() {
-    let locked = Manifest {
+    let encrypted = Manifest {
         is_encrypted: true,
         ..backup("new", 1200)
     };
     let catalog = catalog(
-        vec![backup("new", 1100), locked.clone()],
+        vec![backup("new", 1100), encrypted.clone()],
         &[("new", 1100, 1150)],
         Origin::Empty,
     );
     let latest = catalog.latest().unwrap();
     assert_eq!(latest.point.to_string(), "b1100");
-    assert_eq!(latest.skipped, [(locked.into(), Defect::MissingKey)]);
+    assert_eq!(latest.skipped, [(encrypted.into(), Defect::MissingKey)]);
     assert!(latest.notes[0].contains("b1100_r1150"));
     assert_eq!(catalog.warnings(None, None)[0].code(), "unrestorable");
     assert_eq!(catalog.next_scheduled_ms(Some), Some(1100));

@@ -27,6 +27,7 @@ pub enum Warning {
     Failed(String),
     #[error("The scheduler cannot read the backups: {0}")]
     Unreadable(String),
+    /// A backup cannot be restored, or its verification ended without a result. Holds the message.
     #[error("{0}")]
     NotVerified(String),
     #[error("A backup was due {0} minutes ago, and there is none since")]
@@ -49,6 +50,7 @@ pub enum Warning {
     SuspectedDataLoss {
         id: BackupId,
         why: String,
+        /// The arguments of the `restore` command that brings the lost data back.
         restore: String,
         hint: &'static str,
     },
@@ -65,12 +67,14 @@ pub enum Warning {
         name_some(.0, .0.len())
     )]
     Missing(Vec<String>),
+    /// Backups cannot be fetched from an earlier scheduler's sandbox. Holds the message.
     #[error("{0}")]
     NotFetched(String),
     #[error("The continuous backup lacks the last {seconds} s of writes: {why}")]
     Behind { seconds: u64, why: String },
     #[error("The continuous backup is not verified: {0}")]
     ContinuousNotVerified(String),
+    /// The circuit breaker has suspended a kind of request to etcd. Holds the message.
     #[error("{0}")]
     RequestsSuspended(String),
 }
@@ -130,6 +134,8 @@ impl Warning {
 /// (Kadane's algorithm).
 #[derive(Debug, Default)]
 pub struct DeletionSearch {
+    /// The net number of keys that the current run deletes, times `REVISIONS_PER_KEY`, minus the
+    /// number of its revisions.
     weight: i64,
     started_after: i64,
     heaviest: i64,
@@ -235,30 +241,33 @@ impl Catalog {
     /// deletions. Returns `None` if the deletions have been located already, or if no segments
     /// connect the two backups.
     #[must_use]
-    pub fn segments_with_loss(&self, doubted: &Manifest) -> Option<(i64, Vec<Segment>)> {
-        let better = &self.get(&doubted.doubt.as_ref()?.better)?.manifest;
-        if better.cluster_id != doubted.cluster_id
+    pub fn segments_with_loss(&self, suspect: &Manifest) -> Option<(i64, Vec<Segment>)> {
+        let better = &self.get(&suspect.doubt.as_ref()?.better)?.manifest;
+        if better.cluster_id != suspect.cluster_id
             || self.intact_revision(&better.id).is_some()
         {
             return None;
         }
         let segments = self
             .timeline(&better.cluster_id, View::Restorable)
-            .chain(better.revision, doubted.revision)?;
+            .chain(better.revision, suspect.revision)?;
         Some((better.revision, segments))
     }
 
-    /// Returns the last revision before the mass deletion that followed the backup `better`, if the
-    /// manifest of a later backup has recorded that revision.
+    /// Returns the last revision before the mass deletion that followed the backup
+    /// `good_backup_id`, if the manifest of a later backup has recorded that revision.
     #[must_use]
-    pub fn intact_revision(&self, better: &str) -> Option<i64> {
-        self.doubted_against(better)
+    pub fn intact_revision(&self, good_backup_id: &str) -> Option<i64> {
+        self.doubted_against(good_backup_id)
             .find_map(|backup| backup.intact_revision)
     }
 
     /// Returns this installation's backups that are suspected of data loss because they have less
-    /// data than the backup `better`.
-    pub fn doubted_against(&self, better: &str) -> impl Iterator<Item = &Manifest> {
+    /// data than the backup `good_backup_id`.
+    pub fn doubted_against(
+        &self,
+        good_backup_id: &str,
+    ) -> impl Iterator<Item = &Manifest> {
         let backups = self
             .lineage_backups()
             .into_iter()
@@ -267,7 +276,7 @@ impl Catalog {
             backup
                 .doubt
                 .as_ref()
-                .is_some_and(|doubt| doubt.better == better)
+                .is_some_and(|doubt| doubt.better == good_backup_id)
         })
     }
 
@@ -445,20 +454,20 @@ impl Catalog {
     /// Warns about a backup that is dated in the future and can be deleted without losing data.
     /// Once its date is reached, that backup would wrongly count as the newest.
     fn future_backup_warning(&self, bases: &[&Entry]) -> Option<Warning> {
-        let (mut ahead, others): (Vec<&Entry>, Vec<&Entry>) = bases
+        let (mut future_dated, others): (Vec<&Entry>, Vec<&Entry>) = bases
             .iter()
             .partition(|entry| is_future_dated(entry.manifest.begun_at_ms, self.now_ms));
-        ahead.retain(|entry| {
+        future_dated.retain(|entry| {
             others.iter().any(|other| {
                 other.timeline == entry.timeline
                     && other.manifest.revision >= entry.manifest.revision
                     && self.includes(View::Restorable, other)
             })
         });
-        let id = &ahead.first()?.id;
+        let id = &future_dated.first()?.id;
         self.deletion_cost(id).is_none().then(|| Warning::Ahead {
             id: id.clone(),
-            count: ahead.len(),
+            count: future_dated.len(),
         })
     }
 

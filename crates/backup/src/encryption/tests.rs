@@ -24,6 +24,7 @@ SzgbSNluaDbpQ4EB4JsgpLQV8qZgMRWkUqKds6ptuHM
 mIJ7uZcVuhZCyV4ggPy2WQ
 --- kNusTLe8d1rYDMnFGCPkGTmOt9mIyVbaaQQ+0RVn09w
 ";
+/// The encrypted payload that follows `HEADER`, in Base64.
 const DATA: &str = "RLRAkwuPvInk0RqfwwsNe0j0eZgVDMXfMy3Djh+AFDdr/G0ZSu4e8tRb7BucrjfIgfyw3jCMsmB2yovwQR2KD5VX";
 
 fn read_key(text: &str) -> Result<Key, String> {
@@ -34,9 +35,12 @@ fn read_key(text: &str) -> Result<Key, String> {
     key.map(Option::unwrap)
 }
 
-/// Decrypts `file`, feeding it to the decryptor in chunks of `pieces` bytes.
-async fn decrypt(file: &[u8], pieces: usize, key: &str) -> Result<Vec<u8>, String> {
-    let pieces: Vec<_> = file.chunks(pieces).map(Bytes::copy_from_slice).collect();
+/// Decrypts `file`, feeding it to the decryptor in chunks of `chunk_bytes` bytes.
+async fn decrypt(file: &[u8], chunk_bytes: usize, key: &str) -> Result<Vec<u8>, String> {
+    let pieces: Vec<_> = file
+        .chunks(chunk_bytes)
+        .map(Bytes::copy_from_slice)
+        .collect();
     let archive = stream::iter(pieces).map(Ok).boxed();
     let data = decrypted(archive, &[read_key(key).unwrap()]).await;
     let data = data.map_err(|why| why.to_string())?;
@@ -45,9 +49,9 @@ async fn decrypt(file: &[u8], pieces: usize, key: &str) -> Result<Vec<u8>, Strin
         .map_err(|why| why.to_string())
 }
 
-fn encrypt(data: &[u8], pieces: usize) -> Vec<u8> {
+fn encrypt(data: &[u8], chunk_bytes: usize) -> Vec<u8> {
     let mut encrypting = Encrypting::new(&read_key(KEY).unwrap()).unwrap();
-    let pieces = data.chunks(pieces);
+    let pieces = data.chunks(chunk_bytes);
     let mut file: Vec<u8> = pieces
         .flat_map(|piece| encrypting.encrypt(piece).unwrap())
         .collect();
@@ -93,10 +97,13 @@ async fn every_length_is_read_again() {
         3 * PIECE_BYTES,
     ] {
         let data: Vec<u8> = (0..length).map(|it| (it % 251) as u8).collect();
-        for pieces in [1000, PIECE_BYTES, 1 << 20] {
-            let file = encrypt(&data, pieces);
-            let again = decrypt(&file, pieces, KEY).await.unwrap();
-            assert!(again == data, "{length} bytes in pieces of {pieces}");
+        for chunk_bytes in [1000, PIECE_BYTES, 1 << 20] {
+            let file = encrypt(&data, chunk_bytes);
+            let plaintext = decrypt(&file, chunk_bytes, KEY).await.unwrap();
+            assert!(
+                plaintext == data,
+                "{length} bytes in pieces of {chunk_bytes}"
+            );
         }
     }
 }
@@ -104,13 +111,28 @@ async fn every_length_is_read_again() {
 #[tokio::test]
 async fn a_changed_or_shorter_file_is_noticed() {
     let file = encrypt(&vec![7; 2 * PIECE_BYTES + 5], PIECE_BYTES);
-    let begin = file.len() - 5 - TAG_BYTES - 2 * (PIECE_BYTES + TAG_BYTES);
-    let second = begin + PIECE_BYTES + TAG_BYTES;
-    for length in [0, 30, begin - 1, begin, second, second + 9, file.len() - 1] {
+    let first_chunk = file.len() - 5 - TAG_BYTES - 2 * (PIECE_BYTES + TAG_BYTES);
+    let second_chunk = first_chunk + PIECE_BYTES + TAG_BYTES;
+    for length in [
+        0,
+        30,
+        first_chunk - 1,
+        first_chunk,
+        second_chunk,
+        second_chunk + 9,
+        file.len() - 1,
+    ] {
         let refused = decrypt(&file[..length], 1 << 20, KEY).await;
         assert!(refused.is_err(), "{length} bytes were enough");
     }
-    for byte in [0, 30, begin - 1, begin, second, file.len() - 1] {
+    for byte in [
+        0,
+        30,
+        first_chunk - 1,
+        first_chunk,
+        second_chunk,
+        file.len() - 1,
+    ] {
         let mut changed = file.clone();
         changed[byte] ^= 1;
         let refused = decrypt(&changed, 1 << 20, KEY).await;
@@ -118,7 +140,7 @@ async fn a_changed_or_shorter_file_is_noticed() {
     }
     // Reorder the encrypted chunks, so that the second chunk comes first.
     let mut moved = file.clone();
-    moved[begin..].rotate_left(PIECE_BYTES + TAG_BYTES);
+    moved[first_chunk..].rotate_left(PIECE_BYTES + TAG_BYTES);
     assert!(decrypt(&moved, 1 << 20, KEY).await.is_err());
 }
 

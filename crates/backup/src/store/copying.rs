@@ -43,19 +43,19 @@ impl Store {
             return Ok(backup.clone());
         }
         let mut archive = source.read(backup, 0).await?;
-        let mut writing = self.begin_in(self.folder_of(backup), None)?;
+        let mut writer = self.begin_in(self.folder_of(backup), None)?;
         let copied = async {
             while let Some(piece) = archive.try_next().await? {
-                writing.put(&piece).await?;
+                writer.put(&piece).await?;
                 progress();
             }
             Ok(())
         };
         if let Err(error) = copied.await {
-            writing.abort().await;
+            writer.abort().await;
             return Err(error);
         }
-        writing.finish(backup.clone()).await
+        writer.finish(backup.clone()).await
     }
 
     /// Copies a segment from `source` into this store, and returns the metadata of the copy.

@@ -60,23 +60,26 @@ impl Folders {
     }
 
     /// Lists the folders of backups, `CLUSTER/ID`, below the folder of a service.
-    async fn of_backups(&self, service: &Path) -> object_store::Result<Vec<Path>> {
+    async fn of_backups(&self, service_folder: &Path) -> object_store::Result<Vec<Path>> {
         match self {
             Folders::None => Ok(Vec::new()),
             Folders::Disk(root) => {
-                let (directory, service) = (on_disk(root, service), service.clone());
+                let (directory, service_folder) =
+                    (on_disk(root, service_folder), service_folder.clone());
                 let listing = spawn_blocking(move || {
                     let mut folders = Vec::new();
                     for cluster in names_in(&directory) {
                         for id in names_in(&directory.join(&cluster)) {
-                            folders.push(service.clone().join(cluster.as_str()).join(id));
+                            folders.push(
+                                service_folder.clone().join(cluster.as_str()).join(id),
+                            );
                         }
                     }
                     folders
                 });
                 Ok(listing.await?)
             }
-            Folders::Rclone(rclone) => rclone.subfolders(service).await,
+            Folders::Rclone(rclone) => rclone.subfolders(service_folder).await,
         }
     }
 }

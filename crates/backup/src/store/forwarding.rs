@@ -29,35 +29,36 @@ impl Store {
             .join(format!("moved.{}.json", backup.cluster_id))
     }
 
-    /// Writes a note that the backups after `last` go to the store with the URL `to`. The note is
-    /// not encrypted.
+    /// Writes a note that the backups after `last_backup` go to the store with the URL
+    /// `next_store_url`. The note is not encrypted.
     ///
     /// # Errors
     ///
     /// Fails if the store refuses the write or does not answer.
     pub async fn put_forwarding(
         &self,
-        last: &Manifest,
-        to: &str,
+        last_backup: &Manifest,
+        next_store_url: &str,
     ) -> Result<(), StoreError> {
         (self.fence)()?;
         let note = Forwarding {
             format: FORMAT,
-            to: to.to_owned(),
-            after_ms: last.begun_at_ms,
+            to: next_store_url.to_owned(),
+            after_ms: last_backup.begun_at_ms,
         };
         let content = serde_json::to_vec(&note).unwrap_or_default();
         self.with_response_timeout(
             STORE_RESPONSE_TIMEOUT,
-            self.store.put(&self.forwarding_path(last), content.into()),
+            self.store
+                .put(&self.forwarding_path(last_backup), content.into()),
         )
         .await
         .map(drop)
     }
 
-    /// The URL of the store that has the backups after `last`, if a readable note names one.
-    pub async fn forwarding(&self, last: &Manifest) -> Option<String> {
-        let path = self.forwarding_path(last);
+    /// The URL of the store that has the backups after `last_backup`, if a readable note names one.
+    pub async fn forwarding(&self, last_backup: &Manifest) -> Option<String> {
+        let path = self.forwarding_path(last_backup);
         let file = self
             .with_response_timeout(STORE_RESPONSE_TIMEOUT, self.store.get(&path))
             .await
@@ -70,7 +71,7 @@ impl Store {
             .await
             .ok()?;
         let note: Forwarding = serde_json::from_slice(&content).ok()?;
-        let is_obsolete = last.begun_at_ms > note.after_ms;
+        let is_obsolete = last_backup.begun_at_ms > note.after_ms;
         if note.format != FORMAT || is_obsolete {
             return None;
         }

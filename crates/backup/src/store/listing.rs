@@ -75,19 +75,19 @@ struct CachedManifest {
 }
 
 impl CachedManifest {
-    fn new(found: &ObjectMeta, manifest: Option<Manifest>) -> Self {
+    fn new(metadata: &ObjectMeta, manifest: Option<Manifest>) -> Self {
         CachedManifest {
-            bytes: found.size,
-            modified_ms: found.last_modified.timestamp_millis(),
-            e_tag: found.e_tag.clone(),
+            bytes: metadata.size,
+            modified_ms: metadata.last_modified.timestamp_millis(),
+            e_tag: metadata.e_tag.clone(),
             manifest,
             archive_fault: None,
         }
     }
 
-    fn is_unchanged(&self, found: &ObjectMeta) -> bool {
-        let (bytes, e_tag) = (found.size, &found.e_tag);
-        let modified_ms = found.last_modified.timestamp_millis();
+    fn is_unchanged(&self, metadata: &ObjectMeta) -> bool {
+        let (bytes, e_tag) = (metadata.size, &metadata.e_tag);
+        let modified_ms = metadata.last_modified.timestamp_millis();
         (self.bytes, self.modified_ms, &self.e_tag) == (bytes, modified_ms, e_tag)
     }
 }
@@ -139,10 +139,10 @@ impl ManifestCache {
 
     /// Returns the whole cache as JSON if it has changed since the last call.
     pub fn to_json_if_changed(&self) -> Option<Vec<u8>> {
-        let mut read = self.0.lock();
-        let has_changed = std::mem::take(&mut read.has_changed);
+        let mut state = self.0.lock();
+        let has_changed = std::mem::take(&mut state.has_changed);
         // This is plain data, so creating the JSON cannot fail.
-        has_changed.then(|| serde_json::to_vec(&read.stores).unwrap_or_default())
+        has_changed.then(|| serde_json::to_vec(&state.stores).unwrap_or_default())
     }
 
     /// Returns a counter that grows with each file that a store lists and each manifest that is
@@ -153,14 +153,14 @@ impl ManifestCache {
 
     /// Updates the cache entry of a manifest file. `None` removes the entry.
     fn note(&self, url: &str, path: &Path, file: Option<CachedManifest>) {
-        let mut read = self.0.lock();
-        read.heard += 1;
-        read.has_changed = true;
+        let mut state = self.0.lock();
+        state.heard += 1;
+        state.has_changed = true;
         let id = path.as_ref().rsplit('/').nth(1);
-        if let Some(placeholders) = read.placeholders.get_mut(url) {
+        if let Some(placeholders) = state.placeholders.get_mut(url) {
             placeholders.retain(|placeholder| Some(placeholder.id.as_str()) != id);
         }
-        let files = read.stores.entry(url.to_owned()).or_default();
+        let files = state.stores.entry(url.to_owned()).or_default();
         match file {
             Some(file) => files.insert(path.to_string(), file),
             None => files.remove(path.as_ref()),
@@ -172,25 +172,26 @@ impl ManifestCache {
     fn files_to_read<'a>(
         &self,
         url: &str,
-        found: &[&'a ObjectMeta],
+        listed: &[&'a ObjectMeta],
     ) -> Vec<&'a ObjectMeta> {
-        let mut read = self.0.lock();
-        let files = read.stores.entry(url.to_owned()).or_default();
-        let there: HashSet<&str> = found.iter().map(|it| it.location.as_ref()).collect();
+        let mut state = self.0.lock();
+        let files = state.stores.entry(url.to_owned()).or_default();
+        let listed_paths: HashSet<&str> =
+            listed.iter().map(|it| it.location.as_ref()).collect();
         let before = files.len();
-        files.retain(|path, _| there.contains(path.as_str()));
+        files.retain(|path, _| listed_paths.contains(path.as_str()));
         let has_fewer = files.len() < before;
         let is_unread = |it: &&&ObjectMeta| {
-            let known = files.get(it.location.as_ref());
-            !known.is_some_and(|known| known.is_unchanged(it))
+            let cached = files.get(it.location.as_ref());
+            !cached.is_some_and(|cached| cached.is_unchanged(it))
         };
-        let unread = found.iter().filter(is_unread).copied().collect();
-        read.has_changed |= has_fewer;
+        let unread = listed.iter().filter(is_unread).copied().collect();
+        state.has_changed |= has_fewer;
         unread
     }
 
-    fn check_archives(&self, url: &str, found: &[ObjectMeta]) {
-        let sizes: BTreeMap<&str, u64> = found
+    fn check_archives(&self, url: &str, listed: &[ObjectMeta]) {
+        let sizes: BTreeMap<&str, u64> = listed
             .iter()
             .map(|it| (it.location.as_ref(), it.size))
             .collect();
@@ -204,12 +205,12 @@ impl ManifestCache {
     }
 
     fn manifests(&self, url: &str) -> Vec<Manifest> {
-        let read = self.0.lock();
-        let files = read.stores.get(url).into_iter().flat_map(BTreeMap::values);
+        let state = self.0.lock();
+        let files = state.stores.get(url).into_iter().flat_map(BTreeMap::values);
         let manifests = files.filter_map(|it| {
             Some(with_fault(it.manifest.clone()?, it.archive_fault.clone()))
         });
-        let placeholders = read.placeholders.get(url).into_iter().flatten().cloned();
+        let placeholders = state.placeholders.get(url).into_iter().flatten().cloned();
         let mut manifests: Vec<Manifest> = manifests.chain(placeholders).collect();
         let ids: HashSet<String> = manifests.iter().map(|it| it.id.clone()).collect();
         for manifest in &mut manifests {
@@ -244,16 +245,16 @@ impl Store {
     pub async fn list_with_problems(&self) -> Result<StoreListing, StoreError> {
         let files = self.read_new(STORE_RESPONSE_TIMEOUT).await?;
         let mut pins = vec![(None, pins_in(&files))];
-        let mut unread = self.not_opened.clone();
+        let mut unreadable_stores = self.not_opened.clone();
         let reading = self.earlier.iter().map(Store::read_earlier);
         for (earlier, read) in self.earlier.iter().zip(join_all(reading).await) {
             let url = &earlier.place.url;
             match read {
                 Ok(files) => pins.push((Some(url), pins_in(&files))),
-                Err(why) => unread.push((url.clone(), why.to_string())),
+                Err(why) => unreadable_stores.push((url.clone(), why.to_string())),
             }
         }
-        let manifests = self.cached_manifests(&unread);
+        let manifests = self.cached_manifests(&unreadable_stores);
         // If several stores have the same backup, only one copy is listed. Keep only the pins of
         // that copy.
         let listed: HashSet<(Option<&String>, &str)> = manifests
@@ -267,7 +268,7 @@ impl Store {
             pins: pins.into_iter().flat_map(|(_, files)| files).collect(),
             unfinished_uploads: UnfinishedUpload::all(&files),
             manifests,
-            unreadable_stores: unread,
+            unreadable_stores,
         })
     }
 
@@ -286,13 +287,19 @@ impl Store {
     }
 
     /// Returns the cached manifests of the current and earlier stores, without sending any request.
-    /// The earlier stores listed in `unread` are skipped.
+    /// The earlier stores listed in `unreadable_stores` are skipped.
     #[must_use]
-    pub fn cached_manifests(&self, unread: &[(String, String)]) -> Vec<Manifest> {
+    pub fn cached_manifests(
+        &self,
+        unreadable_stores: &[(String, String)],
+    ) -> Vec<Manifest> {
         let mut manifests = self.known.manifests(&self.place.url);
         for earlier in &self.earlier {
             let url = &earlier.place.url;
-            if unread.iter().any(|(unread, _)| unread == url) {
+            if unreadable_stores
+                .iter()
+                .any(|(unreadable, _)| unreadable == url)
+            {
                 continue;
             }
             let found = self.known.manifests(url).into_iter();
@@ -335,24 +342,24 @@ impl Store {
             .into_iter()
             .cloned();
         let unread: Vec<ObjectMeta> = unread.collect();
-        let reading =
-            stream::iter(unread).map(|found| self.read_file(found, response_timeout));
+        let reading = stream::iter(unread)
+            .map(|metadata| self.read_file(metadata, response_timeout));
         let reading = reading.buffer_unordered(self.concurrency(MAX_CONCURRENT_READS));
         let archived: HashSet<Option<Path>> = reading.try_collect().await?;
         self.known.check_archives(url, &files);
-        let mut read = self.known.0.lock();
+        let mut state = self.known.0.lock();
         let fault = |path: &Path| {
             if archived.contains(&Some(path.clone())) {
                 return Some(
                     "is in an archive storage class, and must be retrieved first",
                 );
             }
-            let file = read.stores.get(url)?.get(path.as_ref())?;
+            let file = state.stores.get(url)?.get(path.as_ref())?;
             file.manifest.is_none().then_some("is damaged")
         };
         let placeholders =
             placeholders::find(&files, fault, |manifest| self.location(manifest));
-        read.placeholders.insert(url.clone(), placeholders);
+        state.placeholders.insert(url.clone(), placeholders);
         Ok(files)
     }
 
@@ -360,18 +367,21 @@ impl Store {
     /// Glacier, this returns its path and caches nothing, so that every listing tries again.
     async fn read_file(
         &self,
-        found: ObjectMeta,
+        metadata: ObjectMeta,
         response_timeout: Duration,
     ) -> Result<Option<Path>, StoreError> {
-        let manifest = match self.read_manifest(&found.location, response_timeout).await {
+        let manifest = match self
+            .read_manifest(&metadata.location, response_timeout)
+            .await
+        {
             Err(error) if is_archived(&error.to_string()) => {
-                self.known.note(&self.place.url, &found.location, None);
-                return Ok(Some(found.location));
+                self.known.note(&self.place.url, &metadata.location, None);
+                return Ok(Some(metadata.location));
             }
             read => read?,
         };
-        let file = manifest.map(|it| CachedManifest::new(&found, it));
-        self.known.note(&self.place.url, &found.location, file);
+        let file = manifest.map(|it| CachedManifest::new(&metadata, it));
+        self.known.note(&self.place.url, &metadata.location, file);
         Ok(None)
     }
 
@@ -381,10 +391,10 @@ impl Store {
         &self,
         response_timeout: Duration,
     ) -> Result<Vec<ObjectMeta>, StoreError> {
-        let mut found: BoxStream<'_, _> = self.store.list(Some(&self.service));
+        let mut listing: BoxStream<'_, _> = self.store.list(Some(&self.service));
         let mut files = Vec::new();
         while let Some(file) = self
-            .with_response_timeout(response_timeout, found.try_next())
+            .with_response_timeout(response_timeout, listing.try_next())
             .await?
         {
             self.known.0.lock().heard += 1;
@@ -397,12 +407,12 @@ impl Store {
     /// that names the store.
     pub(super) async fn with_response_timeout<T>(
         &self,
-        within: Duration,
-        asked: impl Future<Output = object_store::Result<T>>,
+        response_timeout: Duration,
+        request: impl Future<Output = object_store::Result<T>>,
     ) -> Result<T, StoreError> {
-        match timeout(within, asked).await {
+        match timeout(response_timeout, request).await {
             Ok(answer) => answer.map_err(|why| self.place.explain(why)),
-            Err(_) => Err(StoreError::Silent(self.place.url.clone(), within)),
+            Err(_) => Err(StoreError::Silent(self.place.url.clone(), response_timeout)),
         }
     }
 
@@ -442,38 +452,40 @@ impl Store {
     }
 
     /// Reads the manifest of a backup again, and checks the size of its archive. Returns `None` if
-    /// the manifest is deleted or damaged, or if `known` is a placeholder, which only a listing can
-    /// refresh.
+    /// the manifest is deleted or damaged, or if `cached` is a placeholder, which only a listing
+    /// can refresh.
     ///
     /// # Errors
     ///
     /// Fails if the store does not answer.
     pub async fn read_again(
         &self,
-        known: &Manifest,
+        cached: &Manifest,
     ) -> Result<Option<Manifest>, StoreError> {
-        if known.is_placeholder() {
+        if cached.is_placeholder() {
             return Ok(None);
         }
-        let path = self.folder_of(known).join(MANIFEST);
+        let path = self.folder_of(cached).join(MANIFEST);
         let read = self
-            .of(known)
+            .of(cached)
             .read_manifest(&path, STORE_RESPONSE_TIMEOUT)
             .await?;
-        let archive = self.folder_of(known).join(archive_name(known.is_encrypted));
+        let archive = self
+            .folder_of(cached)
+            .join(archive_name(cached.is_encrypted));
         let size = async {
-            match self.of(known).store.head(&archive).await {
+            match self.of(cached).store.head(&archive).await {
                 Err(object_store::Error::NotFound { .. }) => Ok(None),
                 found => found.map(|it| Some(it.size)),
             }
         };
         let size = self
-            .of(known)
+            .of(cached)
             .with_response_timeout(STORE_RESPONSE_TIMEOUT, size)
             .await?;
         Ok(read.flatten().map(|it| Manifest {
-            doubt: known.doubt.clone(),
-            earlier_store: known.earlier_store.clone(),
+            doubt: cached.doubt.clone(),
+            earlier_store: cached.earlier_store.clone(),
             ..with_fault(it.clone(), archive_fault(&it, size))
         }))
     }

@@ -19,11 +19,11 @@ pub(super) fn is_archive(path: &Path) -> bool {
 
 /// Returns a placeholder for each backup folder that has an unusable manifest, or an archive
 /// without a manifest. `fault` returns what is wrong with a manifest file, if anything, and
-/// `locate` returns the location of a backup's archive.
+/// `archive_location` returns the location of a backup's archive.
 pub(super) fn find(
     files: &[ObjectMeta],
     fault: impl Fn(&Path) -> Option<&'static str>,
-    locate: impl Fn(&Manifest) -> String,
+    archive_location: impl Fn(&Manifest) -> String,
 ) -> Vec<Manifest> {
     let mut folders = BTreeMap::<Path, (Option<&ObjectMeta>, Option<&ObjectMeta>)>::new();
     for file in files {
@@ -54,7 +54,7 @@ pub(super) fn find(
             let remedy = archive.map_or("it has no archive".to_owned(), |_| {
                 format!(
                     "`restore FILE` can use its archive, {}",
-                    locate(&placeholder(String::new()))
+                    archive_location(&placeholder(String::new()))
                 )
             });
             Some(placeholder(format!("its manifest {fault}; {remedy}")))

@@ -159,7 +159,7 @@ impl Store {
         let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
         let mut age = self.keys.last().map(Encrypting::new).transpose()?;
         let mut file = Segment::buffer();
-        let mut seal = |packed: Vec<u8>| {
+        let mut encrypt_and_append = |packed: Vec<u8>| {
             file.extend(match &mut age {
                 Some(age) => age.encrypt(&packed)?,
                 None => packed,
@@ -168,10 +168,10 @@ impl Store {
         };
         for piece in content.iter().flat_map(|it| it.chunks(PIECE_BYTES)) {
             gzip.write_all(piece)?;
-            seal(std::mem::take(gzip.get_mut()))?;
+            encrypt_and_append(std::mem::take(gzip.get_mut()))?;
             tokio::task::yield_now().await;
         }
-        seal(gzip.finish()?)?;
+        encrypt_and_append(gzip.finish()?)?;
         if let Some(age) = age {
             file.extend(age.finish()?);
         }
@@ -213,11 +213,12 @@ impl Store {
         segments: Vec<Segment>,
     ) -> impl Stream<Item = (Segment, Result<Vec<u8>, StoreError>)> + 'a {
         let largest = segments.iter().map(|it| it.bytes).max().unwrap_or_default();
-        let at_once = (READ_AHEAD_BYTES / largest.max(1)).clamp(1, MAX_CONCURRENT_READS);
+        let concurrent_reads =
+            (READ_AHEAD_BYTES / largest.max(1)).clamp(1, MAX_CONCURRENT_READS);
         let fetching = stream::iter(segments)
             .map(move |it| async move { (it, self.fetch_segment(cluster_id, it).await) });
         fetching
-            .buffered(self.concurrency(at_once as usize))
+            .buffered(self.concurrency(concurrent_reads as usize))
             .map(|(segment, packed)| {
                 let unpack = |packed: Vec<u8>| {
                     let mut content = Vec::new();
@@ -229,6 +230,7 @@ impl Store {
             })
     }
 
+    /// Downloads and decrypts a segment, and returns its content still compressed.
     async fn fetch_segment(
         &self,
         cluster_id: &str,
@@ -246,10 +248,10 @@ impl Store {
             }
             pieces.map_ok(Vec::from).try_concat().await
         };
-        let silent = |_| StoreError::Silent(self.place.url.clone(), TRANSFER_TIMEOUT);
+        let timed_out = |_| StoreError::Silent(self.place.url.clone(), TRANSFER_TIMEOUT);
         tokio::time::timeout(TRANSFER_TIMEOUT, read)
             .await
-            .map_err(silent)?
+            .map_err(timed_out)?
     }
 
     /// Deletes a segment.

@@ -29,6 +29,7 @@ pub(crate) struct Destination {
     pub(crate) store: Arc<dyn ObjectStore>,
     pub(crate) place: Arc<Place>,
     pub(crate) folder: Path,
+    /// How to remove `folder` from this kind of store, if the backup is rolled back.
     pub(crate) folders: Folders,
     /// The check that guards each deletion. It fails once another scheduler may have taken over the
     /// store.
@@ -73,6 +74,7 @@ impl Destination {
         outcome
     }
 
+    /// Writes the manifest, and waits until a listing shows it beside the complete archive.
     async fn publish(
         &self,
         manifest: &Manifest,

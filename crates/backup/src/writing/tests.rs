@@ -49,9 +49,13 @@ fn random(bytes: usize) -> Vec<u8> {
     data
 }
 
-async fn write(store: &Store, data: &[u8], piece: usize) -> Result<Manifest, StoreError> {
+async fn write(
+    store: &Store,
+    data: &[u8],
+    piece_bytes: usize,
+) -> Result<Manifest, StoreError> {
     let mut writing = store.begin("c1", NOW, data.len() as u64)?;
-    for piece in data.chunks(piece) {
+    for piece in data.chunks(piece_bytes) {
         writing.put(piece).await?;
     }
     writing.finish(manifest()).await
@@ -63,7 +67,7 @@ async fn write(store: &Store, data: &[u8], piece: usize) -> Result<Manifest, Sto
 async fn the_archive_is_that_of_a_serial_packer_and_tar_reads_it() {
     let text = b"{\"phase\":\"Running\"}".repeat(50_000);
     let mixed = [&text[..], &random(PART_BYTES + 77), &text].concat();
-    for (length, piece, key) in [
+    for (length, piece_bytes, key) in [
         (0, 1, None),
         (1, 1, Some(KEY)),
         (CHUNK_BYTES - 1, 1000, None),
@@ -74,7 +78,7 @@ async fn the_archive_is_that_of_a_serial_packer_and_tar_reads_it() {
     ] {
         let (directory, data) = (tempfile::tempdir().unwrap(), &mixed[..length]);
         let store = open(directory.path(), key);
-        let written = write(&store, data, piece).await.unwrap();
+        let written = write(&store, data, piece_bytes).await.unwrap();
         let pieces = store.read(&written, 0).await.unwrap();
         let archive = pieces.try_collect::<Vec<Bytes>>().await.unwrap().concat();
 
@@ -139,10 +143,14 @@ impl Injector {
 #[derive(Debug)]
 struct Faulty<T>(T, Arc<Injector>);
 
-fn inject(store: &Store, fault: Fault, after: isize) -> (Store, Arc<Injector>) {
+fn inject(
+    store: &Store,
+    fault: Fault,
+    successful_requests: isize,
+) -> (Store, Arc<Injector>) {
     let injector = Arc::new(Injector {
         fault,
-        countdown: after.into(),
+        countdown: successful_requests.into(),
         has_struck: watch::Sender::default(),
         is_dropped: Notify::new(),
     });
@@ -261,9 +269,9 @@ fn a_backup_that_fails_or_is_dropped_at_any_request_leaves_no_manifest_and_no_ta
                 for request in 0..requests {
                     let case = format!("request {request} of {requests} {fault:?}");
                     let (faulty, injector) = inject(&store, fault, request);
-                    let mut has_struck = injector.has_struck.subscribe();
+                    let mut has_injected = injector.has_struck.subscribe();
                     let is_late =
-                        has_struck.wait_for(|has| *has && fault == Fault::IsLate);
+                        has_injected.wait_for(|has| *has && fault == Fault::IsLate);
                     tokio::select! {
                         written = write(&faulty, &data, PIECE_BYTES) => {
                             assert!(written.is_err() && *injector.has_struck.borrow(), "{case}");
@@ -325,7 +333,7 @@ async fn a_store_that_hangs_stops_the_source_and_a_cancelled_put_ends_the_backup
     let directory = tempfile::tempdir().unwrap();
     // The request that begins the upload succeeds, and every upload of a part hangs.
     let (store, _) = inject(&open(directory.path(), None), Fault::Hangs, 1);
-    let (data, taken) = (random(2 * LIMIT), AtomicUsize::new(0));
+    let (data, accepted_bytes) = (random(2 * LIMIT), AtomicUsize::new(0));
     let mut writing = store.begin("c1", NOW, data.len() as u64).unwrap();
     // The paused clock advances only when no pipeline stage is busy, so the timeout fires only once
     // the pipeline has stalled.
@@ -333,7 +341,7 @@ async fn a_store_that_hangs_stops_the_source_and_a_cancelled_put_ends_the_backup
     let source = async {
         for piece in data.chunks(PIECE_BYTES) {
             writing.put(piece).await.unwrap();
-            taken.fetch_add(piece.len(), Ordering::Relaxed);
+            accepted_bytes.fetch_add(piece.len(), Ordering::Relaxed);
         }
     };
     assert!(
@@ -341,8 +349,11 @@ async fn a_store_that_hangs_stops_the_source_and_a_cancelled_put_ends_the_backup
             .await
             .is_err()
     );
-    let taken = taken.into_inner();
-    assert!((PART_BYTES..LIMIT).contains(&taken), "{taken} bytes");
+    let accepted_bytes = accepted_bytes.into_inner();
+    assert!(
+        (PART_BYTES..LIMIT).contains(&accepted_bytes),
+        "{accepted_bytes} bytes"
+    );
 
     assert!(writing.put(b"more").await.is_err());
     assert!(writing.finish(manifest()).await.is_err());

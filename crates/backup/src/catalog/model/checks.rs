@@ -33,15 +33,15 @@ impl World {
     /// its files is missing or unusable.
     pub(super) fn build(&self, point: &RecoveryPoint) -> Option<Data> {
         let timeline = &*point.base.cluster_id;
-        let mut needed = point.base.revision + 1..=point.revision;
-        let is_whole = self.can_restore(&point.base)
+        let mut needed_revisions = point.base.revision + 1..=point.revision;
+        let is_restorable = self.can_restore(&point.base)
             && point
                 .segments
                 .iter()
                 .map(|segment| segment.last)
-                .eq(needed.clone())
-            && needed.all(|revision| self.has_change(timeline, revision));
-        is_whole.then(|| self.runs[timeline].data[&point.revision])
+                .eq(needed_revisions.clone())
+            && needed_revisions.all(|revision| self.has_change(timeline, revision));
+        is_restorable.then(|| self.runs[timeline].data[&point.revision])
     }
 
     fn reachable(
@@ -75,21 +75,21 @@ impl World {
         let catalog = self.catalog();
         for range in catalog.ranges() {
             let id = &*range.cluster_id;
-            let run = &self.runs[id];
-            let named = catalog.timeline(id, View::Restorable).bases[0];
+            let history = &self.runs[id];
+            let first_base = catalog.timeline(id, View::Restorable).bases[0];
             for revision in range.first_revision..=range.last_revision {
                 let located = catalog
-                    .locate(Some(named), Point::Revision(revision))
+                    .locate(Some(first_base), Point::Revision(revision))
                     .unwrap();
                 assert_eq!(
                     self.build(&located.recovery_point(revision).unwrap()),
-                    Some(run.data[&revision]),
+                    Some(history.data[&revision]),
                     "{range:?}"
                 );
             }
             let at_ms = self.rng.u64(range.from_ms..=range.until_ms);
             let ranges = catalog.ranges();
-            let Some(own) = ranges.iter().find(|range| {
+            let Some(own_range) = ranges.iter().find(|range| {
                 self.runs[&*range.cluster_id].installation == self.installation
                     && (range.from_ms..=range.until_ms).contains(&at_ms)
             }) else {
@@ -99,7 +99,7 @@ impl World {
             let revision = located
                 .segment_at(at_ms)
                 .map_or(located.range.last, |segment| segment.first - 1);
-            let expected = self.runs[&*own.cluster_id]
+            let expected = self.runs[&*own_range.cluster_id]
                 .data
                 .values()
                 .rfind(|data| data.written_ms <= at_ms);
@@ -107,7 +107,7 @@ impl World {
                 self.build(&located.recovery_point(revision).unwrap())
                     .as_ref(),
                 expected,
-                "{at_ms} in {own:?}"
+                "{at_ms} in {own_range:?}"
             );
             self.count("own time");
         }
@@ -217,14 +217,14 @@ impl World {
         let before = self.restorable(&backup.cluster_id);
         self.listing.remove(&backup.id);
         let mut lost = &before - &self.restorable(&backup.cluster_id);
-        let mut named: BTreeSet<_> = cost
+        let mut reported: BTreeSet<_> = cost
             .ranges
             .iter()
             .flat_map(|(_, range)| range.first..=range.last)
             .collect();
         lost.remove(&backup.revision);
-        named.remove(&backup.revision);
-        assert_eq!(named, lost);
+        reported.remove(&backup.revision);
+        assert_eq!(reported, lost);
         if !lost.is_empty() {
             self.count("deletion cost");
         }
@@ -237,13 +237,13 @@ impl World {
         for range in before.ranges().iter().filter(|range| {
             range.until_ms > range.from_ms && range.until_ms >= window_start_ms
         }) {
-            let left = self.restorable(&range.cluster_id);
+            let still_restorable = self.restorable(&range.cluster_id);
             for revision in range.first_revision..=range.last_revision {
                 let next = self.runs[&*range.cluster_id].data.get(&(revision + 1));
                 let is_expired =
                     next.is_some_and(|next| next.written_ms <= window_start_ms);
                 assert!(
-                    is_expired || left.contains(&revision),
+                    is_expired || still_restorable.contains(&revision),
                     "revision {revision} of {range:?} was deleted"
                 );
             }

@@ -4,6 +4,8 @@
 use super::*;
 
 impl World {
+    /// Injects a random fault into a copy of the world. Each fault's method runs its own checks,
+    /// and returns the name under which they are counted.
     pub(super) fn explore_fault(&mut self) {
         let mut branch = self.clone();
         branch.rng = self.rng.fork();
@@ -33,9 +35,9 @@ impl World {
     }
 
     /// Simulates the loss of the members or of the whole installation. Then checks that `latest`
-    /// either has the last write, or comes with a remark that contains one of `names`.
+    /// either has the last write, or comes with a remark that contains one of `expected_texts`.
     #[track_caller]
-    fn check_preview(&mut self, names: &[&str]) {
+    fn check_preview(&mut self, expected_texts: &[&str]) {
         let (lost, (_, newest)) = (self.current(), self.tip());
         if self.policy.is_own_disk || self.rng.bool() {
             self.service.is_serving = false;
@@ -50,7 +52,7 @@ impl World {
         {
             let remarks = self.remarks(&latest);
             assert!(
-                names.iter().any(|name| remarks.contains(name)),
+                expected_texts.iter().any(|name| remarks.contains(name)),
                 "{} is not the last of {lost}: {remarks}",
                 latest.point
             );

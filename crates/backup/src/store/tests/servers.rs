@@ -36,9 +36,9 @@ fn on_disk() -> (TempDir, Store) {
 
 fn behind_rclone() -> (TempDir, Store) {
     let directory = tempfile::tempdir().unwrap();
-    let program = directory.path().join("rclone");
-    etcd_launch::write_executable(&program, RCLONE).unwrap();
-    let setting = ("RCLONE".to_owned(), program.display().to_string());
+    let binary = directory.path().join("rclone");
+    etcd_launch::write_executable(&binary, RCLONE).unwrap();
+    let setting = ("RCLONE".to_owned(), binary.display().to_string());
     (
         directory,
         Store::open("rclone://nas:", [setting], "etcd").unwrap(),
