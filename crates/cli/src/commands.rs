@@ -203,13 +203,20 @@ pub(crate) async fn run(command: Command, context: &Context<'_>) -> Result<(), F
         Command::Backup(command) => Box::pin(backup::run(command, context)).await,
         Command::Restore(args) => Box::pin(restore::run(args, context)).await,
         Command::Migrate(args) => {
-            let waiting = context.waiting("restore");
-            Box::pin(migrate::run(&context.client()?, &args, waiting, output)).await
+            let wait_settings = context.waiting("restore");
+            Box::pin(migrate::run(
+                &context.client()?,
+                &args,
+                wait_settings,
+                output,
+            ))
+            .await
         }
         Command::PartialRestore(command) => partial_restore::run(command, context).await,
         Command::Reseed(args) => reseed::run(&args, context).await,
-        Command::Snapshot(SnapshotCommand::Save(to)) => {
-            interruptible("snapshot", Box::pin(snapshot::save(&to, context))).await
+        Command::Snapshot(SnapshotCommand::Save(output_file)) => {
+            interruptible("snapshot", Box::pin(snapshot::save(&output_file, context)))
+                .await
         }
         Command::Config(command) => config::run(command, context).await,
         Command::Describe(args) => describe::run(&context.client()?, &args, output).await,
@@ -219,10 +226,10 @@ pub(crate) async fn run(command: Command, context: &Context<'_>) -> Result<(), F
         }
         Command::Defragment(args) => defragment::run(&args, context).await,
         Command::State(command) => state::run(command, context).await,
-        Command::Diagnostic(to) => {
+        Command::Diagnostic(output_file) => {
             interruptible(
                 "file",
-                Box::pin(diagnostic::save(&context.client()?, &to, output)),
+                Box::pin(diagnostic::save(&context.client()?, &output_file, output)),
             )
             .await
         }

@@ -93,12 +93,12 @@ pub(crate) fn with_implied_latest(
     arguments: &[OsString],
 ) -> Option<Vec<OsString>> {
     let lenient = grammar.clone().ignore_errors(true);
-    let all = lenient.try_get_matches_from(arguments).ok()?;
-    let (mut last_word, mut typed) = ("", &all);
-    while let Some(below) = typed.subcommand() {
-        (last_word, typed) = below;
+    let root_matches = lenient.try_get_matches_from(arguments).ok()?;
+    let (mut subcommand_name, mut matches) = ("", &root_matches);
+    while let Some(subcommand) = matches.subcommand() {
+        (subcommand_name, matches) = subcommand;
     }
-    let value = |name: &str| typed.try_get_raw(name).ok()??.next()?.to_str();
+    let value = |name: &str| matches.try_get_raw(name).ok()??.next()?.to_str();
     ["at", "at_revision", "revision"]
         .into_iter()
         .find_map(value)?;
@@ -108,7 +108,7 @@ pub(crate) fn with_implied_latest(
         return None;
     }
     let mut arguments = arguments.to_vec();
-    let position = arguments.iter().position(|it| it == last_word)?;
+    let position = arguments.iter().position(|it| it == subcommand_name)?;
     arguments.insert(position + 1, LATEST.into());
     Some(arguments)
 }

@@ -13,19 +13,19 @@ use crate::failure::Failure;
 
 type Error = Box<dyn std::error::Error>;
 
-/// Builds a TLS configuration that trusts only the certificates in the PEM file `trusted`.
-/// `identity` is a PEM file with the client certificate and its private key.
+/// Builds a TLS configuration that trusts only the certificates in the PEM file `ca_file`.
+/// `identity_file` is a PEM file with the client certificate and its private key.
 pub(super) fn config(
-    trusted: &Path,
-    identity: Option<&Path>,
+    ca_file: &Path,
+    identity_file: Option<&Path>,
 ) -> Result<ClientConfig, Failure> {
-    let builder = in_pem("certificates", trusted, |pem| -> Result<_, Error> {
+    let builder = in_pem("certificates", ca_file, |pem| -> Result<_, Error> {
         Ok(trusted_certificates::client_config(
             certificates(pem)?,
             HostCas::Ignored,
         )?)
     })?;
-    let mut config = match identity {
+    let mut config = match identity_file {
         None => builder.with_no_client_auth(),
         Some(file) => in_pem("certificate", file, |pem| -> Result<_, Error> {
             // If the file has several private keys, use the last one, as reqwest does.
@@ -53,10 +53,10 @@ mod tests {
 
     /// Returns a self-signed certificate with the CA flag set, as `openssl req -x509` creates it,
     /// and its key.
-    fn self_signed(last_year: i32) -> (rcgen::Certificate, KeyPair) {
+    fn self_signed(expiry_year: i32) -> (rcgen::Certificate, KeyPair) {
         let mut parameters = CertificateParams::new(["dcos.example".to_owned()]).unwrap();
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        parameters.not_after = date_time_ymd(last_year, 1, 1);
+        parameters.not_after = date_time_ymd(expiry_year, 1, 1);
         let key = KeyPair::generate().unwrap();
         (parameters.self_signed(&key).unwrap(), key)
     }

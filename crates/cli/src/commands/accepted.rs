@@ -145,7 +145,7 @@ mod tests {
             body: r#"{"dry_run":true,"message":"The old member leaves first."}"#
                 .to_owned(),
         };
-        let on = |is_terminal, json| {
+        let format_for = |is_terminal, json| {
             let output = Output {
                 is_terminal,
                 json,
@@ -154,12 +154,12 @@ mod tests {
             format(&output, &answer, "etcd-1 would be replaced.", Hint::DryRun).unwrap()
         };
         assert_eq!(
-            on(true, false),
+            format_for(true, false),
             "etcd-1 would be replaced. The old member leaves first.\nDry run: nothing was changed."
         );
         let json =
             "{\n  \"dry_run\": true,\n  \"message\": \"The old member leaves first.\"\n}";
-        assert_eq!(on(false, false).trim_end(), json);
-        assert_eq!(on(true, true).trim_end(), json);
+        assert_eq!(format_for(false, false).trim_end(), json);
+        assert_eq!(format_for(true, true).trim_end(), json);
     }
 }

@@ -154,17 +154,17 @@ const DRAIN_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) async fn drain(
     client: &Client,
     request: &DrainAgent,
-    waiting: &WaitSettings,
+    wait_settings: &WaitSettings,
     output: &Output,
 ) -> Result<(), Failure> {
     let host = &request.host;
-    let question = Request::of(&MayDeleteAgent { host: host.clone() });
+    let may_delete_request = Request::of(&MayDeleteAgent { host: host.clone() });
     let timeout_message = format!("{host} is not empty. Do not delete it yet");
     // The outcome of the drain request: `None` until the scheduler has accepted it or refused it
     // with a conflict.
     let mut drain_outcome: Option<Result<(), Refusal>> = None;
     let mut deferred: Option<(Instant, Row)> = None;
-    let emptied = wait::until(waiting, &timeout_message, async || {
+    let emptied = wait::until(wait_settings, &timeout_message, async || {
         if let Some((since, why)) = &deferred
             && since.elapsed() < DRAIN_RETRY_INTERVAL
         {
@@ -192,13 +192,13 @@ pub(crate) async fn drain(
             });
             deferred = None;
         }
-        Ok(match client.ask(&question).await {
-            Ok(yes) => PollResult::Done(yes),
+        Ok(match client.ask(&may_delete_request).await {
+            Ok(answer) => PollResult::Done(answer),
             Err(Failure::Refused(why)) if is_temporary(&why) => {
                 let mut rows = vec![Row::working(host, "draining", &why.text)];
                 rows.extend(phases::rows(
                     &client.read(&status_request()).await?,
-                    &waiting.plan,
+                    &wait_settings.plan,
                 ));
                 PollResult::Pending(rows)
             }
@@ -211,7 +211,7 @@ pub(crate) async fn drain(
             Err(failure) => return Err(failure),
         })
     });
-    output.answer(&emptied.await?, |yes: AgentCommandResult| yes.message)
+    output.answer(&emptied.await?, |answer: AgentCommandResult| answer.message)
 }
 
 /// The HTTP status with which the scheduler refuses a request that conflicts with the current

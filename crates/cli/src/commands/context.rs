@@ -20,6 +20,7 @@ pub(crate) fn non_empty_env_var(name: &str) -> Option<String> {
 /// The global options, the way the CLI was invoked, and the output settings.
 pub(crate) struct Context<'a> {
     pub(crate) common: &'a Common,
+    /// The name under which the CLI was invoked, and its arguments.
     pub(crate) call: &'a Call,
     pub(crate) output: &'a Output,
 }

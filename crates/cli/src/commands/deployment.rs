@@ -52,19 +52,20 @@ impl RestartDetection {
 
     /// Returns why the new scheduler has not started yet, or `None` once it has.
     pub(super) async fn pending(self, client: &Client) -> Option<String> {
-        let unknown = || Some("DC/OS has not started the scheduler again".to_owned());
+        let not_restarted =
+            || Some("DC/OS has not started the scheduler again".to_owned());
         match self {
             RestartDetection::ByMarathon => match client.deployment().await {
                 Some(deployment) if deployment.has_current_options() => None,
                 Some(deployment) => {
                     Some(deployment.explain(client.dcos_service().unwrap_or_default()))
                 }
-                None => unknown(),
+                None => not_restarted(),
             },
             RestartDetection::ByConnection { old_since_ms } => {
                 match connected_since(client).await {
                     Some(since_ms) if since_ms != old_since_ms => None,
-                    _ => unknown(),
+                    _ => not_restarted(),
                 }
             }
         }

@@ -24,12 +24,12 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let (request, all) = (&args.request, args.all);
     if let Some(service) = client.dcos_service()
-        && let Ok(known) = cosmos::describe(client, service).await
-        && let Some(set) = known.user_provided_options
+        && let Ok(description) = cosmos::describe(client, service).await
+        && let Some(user_options) = description.user_provided_options
     {
-        let mut shown = match known.resolved_options {
+        let mut printed = match description.resolved_options {
             Some(resolved) if all => resolved,
-            _ => set,
+            _ => user_options,
         };
         // Cosmos omits the options that have no default in the package, so take their values from
         // the scheduler.
@@ -40,24 +40,24 @@ pub(super) async fn run(
             {
                 let value = &current.options[section][key];
                 let file = serde_json::json!({section: {key: value}});
-                shown = etcd_config::merged(etcd_config::for_package(&file), &shown);
+                printed = etcd_config::merged(etcd_config::for_package(&file), &printed);
             }
             // Take the role from the scheduler too. DC/OS does not know the role that the scheduler
             // has inherited from its Marathon group.
             if let Some(role) = current.options["service"]["role"].as_str() {
-                shown = etcd_config::merged(
-                    shown,
+                printed = etcd_config::merged(
+                    printed,
                     &serde_json::json!({"service": {"role": role}}),
                 );
             }
         }
-        cosmos::hide_passwords(&mut shown);
-        return output.print(&pretty(&shown)?);
+        cosmos::hide_passwords(&mut printed);
+        return output.print(&pretty(&printed)?);
     }
     let options = client.call(request).await?;
-    let shown = match options.given {
+    let printed = match options.given {
         Some(given) if !all => given,
         _ => options.options,
     };
-    output.print(&pretty(&shown)?)
+    output.print(&pretty(&printed)?)
 }

@@ -54,7 +54,7 @@ async fn watch(request: &GetEndpoint, context: &Context<'_>) -> Result<(), Failu
         request.name == "api"
             && matches!(why, Failure::Refused(it) if it.status == NOT_FOUND && !it.is_wrong_address)
     };
-    let (mut printed, mut is_waiting) = (String::new(), false);
+    let (mut last_printed, mut is_waiting) = (String::new(), false);
     while !output.is_closed() {
         match client.call(request).await {
             Ok(mut endpoint) => {
@@ -72,9 +72,9 @@ async fn watch(request: &GetEndpoint, context: &Context<'_>) -> Result<(), Failu
                     true => serde_json::json!(endpoint).to_string(),
                     false => endpoint.address.join(","),
                 };
-                if line != printed && !endpoint.address.is_empty() {
+                if line != last_printed && !endpoint.address.is_empty() {
                     output.print(&line)?;
-                    printed = line;
+                    last_printed = line;
                 }
             }
             Err(why) if why.may_pass() || is_forming(&why) => {

@@ -63,14 +63,14 @@ const BASH_FUNCTION_START: &str = r#"_dcos_etcd() {
 /// Returns clap's error for invalid arguments. A request for help is returned as an error too.
 pub(crate) fn parse_command_line(call: &Call) -> Result<(Common, Command), clap::Error> {
     let grammar = grammar().no_binary_name(true).bin_name(call.typed());
-    let implied = recovery_point::with_implied_latest(&grammar, &call.arguments);
-    let all =
-        grammar.try_get_matches_from(implied.as_ref().unwrap_or(&call.arguments))?;
-    let mut command = Command::from_arg_matches(&all)?;
+    let with_latest = recovery_point::with_implied_latest(&grammar, &call.arguments);
+    let matches =
+        grammar.try_get_matches_from(with_latest.as_ref().unwrap_or(&call.arguments))?;
+    let mut command = Command::from_arg_matches(&matches)?;
     if let Command::Restore(args) = &mut command {
-        args.is_backup_implied = implied.is_some();
+        args.is_backup_implied = with_latest.is_some();
     }
-    Ok((Common::from_arg_matches(&all)?, command))
+    Ok((Common::from_arg_matches(&matches)?, command))
 }
 
 #[cfg(test)]

@@ -9,12 +9,12 @@ use crate::failure::Failure;
 use crate::output::one_line;
 use crate::output::terminal::progress;
 
-/// Sends the request and passes each data line of the streamed response to `take`. Until the first
-/// data line arrives, the scheduler's progress messages are shown on the terminal.
+/// Sends the request and passes each data line of the streamed response to `on_line`. Until the
+/// first data line arrives, the scheduler's progress messages are shown on the terminal.
 pub(crate) async fn for_each_line(
     client: &Client,
     request: &Request,
-    take: &mut dyn FnMut(KeyLine) -> Result<(), Failure>,
+    on_line: &mut dyn FnMut(KeyLine) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let mut download = client.download(request).await?;
     let url = download.url();
@@ -22,8 +22,8 @@ pub(crate) async fn for_each_line(
         url: url.clone(),
         why,
     };
-    let (mut text, mut has_begun) = (Vec::new(), false);
-    let ended = async {
+    let (mut text, mut has_received_data) = (Vec::new(), false);
+    let result = async {
         while let Some(piece) = download.piece().await? {
             for part in piece.as_ref().split_inclusive(|byte| *byte == b'\n') {
                 text.extend_from_slice(part);
@@ -32,26 +32,26 @@ pub(crate) async fn for_each_line(
                 }
                 let line = serde_json::from_slice(&std::mem::take(&mut text));
                 match line.map_err(|why| not_understood(why.to_string()))? {
-                    KeyLine::Waiting(_) if has_begun => {}
+                    KeyLine::Waiting(_) if has_received_data => {}
                     KeyLine::Waiting(doing) => progress(&one_line(&doing)),
                     KeyLine::Failed(why) => return Err(Failure::NotDone(one_line(&why))),
                     KeyLine::End {} => return Ok(()),
                     line => {
-                        if !std::mem::replace(&mut has_begun, true) {
+                        if !std::mem::replace(&mut has_received_data, true) {
                             progress("");
                         }
-                        take(line)?;
+                        on_line(line)?;
                     }
                 }
             }
         }
         Err(not_understood("it is truncated".to_owned()))
     };
-    let ended = ended.await;
-    if !has_begun {
+    let result = result.await;
+    if !has_received_data {
         progress("");
     }
-    ended
+    result
 }
 
 /// Sends a request whose streamed response has a single line of interest, and returns the value
@@ -62,11 +62,11 @@ pub(crate) async fn pick_line<T>(
     pick: impl Fn(KeyLine) -> Option<T>,
 ) -> Result<T, Failure> {
     let mut found = None;
-    let mut take = |line| {
+    let mut on_line = |line| {
         found = pick(line).or(found.take());
         Ok(())
     };
-    for_each_line(client, request, &mut take).await?;
+    for_each_line(client, request, &mut on_line).await?;
     found.ok_or_else(|| Failure::NotUnderstood {
         url: request.to_string(),
         why: "it is empty".to_owned(),

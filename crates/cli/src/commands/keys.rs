@@ -59,13 +59,13 @@ impl KeyQuery {
     /// Returns the request to send if the scheduler answers the query, and the key filter and
     /// result limit to apply if the CLI reads a local file.
     fn request_and_filter(&self) -> (Request, ReadFilter, Option<u64>) {
-        let below = |prefix: &Option<String>, values| {
+        let prefix_filter = |prefix: &Option<String>, values| {
             ReadFilter::of(prefix.as_deref().unwrap_or_default(), None, values)
         };
         match self {
             KeyQuery::Keys(request) => (
                 Request::of(request),
-                below(&request.prefix, request.values),
+                prefix_filter(&request.prefix, request.values),
                 request.limit,
             ),
             KeyQuery::Value(request) => (
@@ -75,7 +75,7 @@ impl KeyQuery {
             ),
             KeyQuery::Diff(request) => (
                 Request::of(request),
-                below(&request.prefix, request.values),
+                prefix_filter(&request.prefix, request.values),
                 request.limit,
             ),
         }
@@ -85,11 +85,11 @@ impl KeyQuery {
 /// Lists the keys of a backup, prints one value, or compares two backups, depending on the query.
 pub(super) async fn run_query(
     mut query: KeyQuery,
-    moment: &RecoveryPointArgs,
+    recovery_point: &RecoveryPointArgs,
     context: &Context<'_>,
 ) -> Result<(), Failure> {
     let (client, output) = (|| context.client(), context.output);
-    moment.add_to(query.sources()[0])?;
+    recovery_point.add_to(query.sources()[0])?;
     let mut names = Vec::new();
     for name in query.sources() {
         if name.starts_with("latest") && !is_file(name) {
@@ -97,7 +97,7 @@ pub(super) async fn run_query(
         }
         names.push(name.clone());
     }
-    let (request, wanted, limit) = query.request_and_filter();
+    let (request, filter, limit) = query.request_and_filter();
     let wanted_key = match &query {
         KeyQuery::Value(request) => Some(&request.key),
         _ => None,
@@ -124,7 +124,7 @@ pub(super) async fn run_query(
     if names.iter().any(|name| is_file(name)) {
         let mut databases = Vec::new();
         for name in &names {
-            databases.push(read(&client, name, &wanted).await?);
+            databases.push(read(&client, name, &filter).await?);
         }
         let limit = limit.unwrap_or(u64::MAX);
         let emit = &mut |line| {
@@ -170,7 +170,7 @@ impl DownloadReader {
 }
 
 impl Read for DownloadReader {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.1.fill_buf()?.is_empty()
             && let Some(piece) = Handle::current()
                 .block_on(self.0.try_next())
@@ -178,7 +178,7 @@ impl Read for DownloadReader {
         {
             self.1 = Cursor::new(piece);
         }
-        self.1.read(into)
+        self.1.read(buffer)
     }
 }
 
@@ -187,12 +187,13 @@ impl Read for DownloadReader {
 pub(crate) async fn read(
     client: impl Fn() -> Result<Client, Failure>,
     name: &str,
-    wanted: &ReadFilter,
+    filter: &ReadFilter,
 ) -> Result<Database, Failure> {
-    let shown = etcd_config::hide_url_passwords(name);
-    let cannot = |why: &dyn std::fmt::Display| format!("cannot read {shown}: {why}");
+    let display_name = etcd_config::hide_url_passwords(name);
+    let read_error =
+        |why: &dyn std::fmt::Display| format!("cannot read {display_name}: {why}");
     let data: Box<dyn Read + Send> = if is_file(name) {
-        Box::new(File::open(name).map_err(|why| Failure::Usage(cannot(&why)))?)
+        Box::new(File::open(name).map_err(|why| Failure::Usage(read_error(&why)))?)
     } else {
         let request = match name {
             NOW => Request::of(&TakeSnapshot {}),
@@ -208,27 +209,27 @@ pub(crate) async fn read(
         });
         Box::new(DownloadReader::new(pieces.boxed()))
     };
-    parse(data, &shown, wanted).await
+    parse(data, &display_name, filter).await
 }
 
 /// Parses a snapshot or a backup archive on a thread for blocking work.
 pub(crate) async fn parse(
     data: impl Read + Send + 'static,
     name: &str,
-    wanted: &ReadFilter,
+    filter: &ReadFilter,
 ) -> Result<Database, Failure> {
-    let cannot = |why: &dyn std::fmt::Display| format!("cannot read {name}: {why}");
+    let read_error = |why: &dyn std::fmt::Display| format!("cannot read {name}: {why}");
     let scratch = Scratch {
         directory: std::env::temp_dir(),
         min_free_bytes: MIN_FREE_BYTES,
     };
-    let wanted = wanted.clone();
+    let filter = filter.clone();
     progress(&format!("reading {name}"));
-    let read = move || Database::read(&mut Unpacked::new(data), &wanted, &scratch);
+    let read = move || Database::read(&mut Unpacked::new(data), &filter, &scratch);
     let read = tokio::task::spawn_blocking(read).await;
     progress("");
-    let read = read.map_err(|why| Failure::NotDone(cannot(&why)))?;
-    read.map_err(|why| Failure::NotDone(cannot(&why)))
+    let read = read.map_err(|why| Failure::NotDone(read_error(&why)))?;
+    read.map_err(|why| Failure::NotDone(read_error(&why)))
 }
 
 /// Returns the output of `backup get`. A pipe gets the exact bytes of the value. A terminal gets
@@ -243,14 +244,14 @@ fn value(key: &ShownKey, output: &Output) -> Result<Vec<u8>, Failure> {
 }
 
 fn format_line(line: &KeyLine, paint: Paint) -> String {
-    let facts = |key: &ShownKey| {
+    let metadata = |key: &ShownKey| {
         let lease = key.lease.as_ref().map(|id| format!(", lease {id}"));
         let (bytes, lease) = (size(key.value_bytes), lease.unwrap_or_default());
         format!("{bytes}, revision {}{lease}", key.mod_revision)
     };
     // Formats a key with the size and revision of each version, and the values on the lines below.
     let row = |mark: String, versions: &[&ShownKey]| {
-        let all: Vec<String> = versions.iter().map(|it| facts(it)).collect();
+        let all: Vec<String> = versions.iter().map(|it| metadata(it)).collect();
         let all = paint.tone(Tone::Faint, &format!("({})", all.join(" -> ")));
         let values = versions.iter().filter_map(|it| it.value.as_ref());
         let values: String = values.map(|value| format!("\n    {value}")).collect();
@@ -294,14 +295,14 @@ mod tests {
             "value": text::escape_bytes(b"a\n\x1b\xff"),
         });
         let key = serde_json::from_value(key).unwrap();
-        let on = |is_terminal| {
+        let output_for = |is_terminal| {
             let output = Output {
                 is_terminal,
                 ..Output::standard(None, None)
             };
             value(&key, &output).unwrap()
         };
-        assert_eq!(on(false), b"a\n\x1b\xff");
-        assert_eq!(on(true), b"a\n\\x1b\\xff\n");
+        assert_eq!(output_for(false), b"a\n\x1b\xff");
+        assert_eq!(output_for(true), b"a\n\\x1b\\xff\n");
     }
 }

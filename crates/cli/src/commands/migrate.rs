@@ -44,6 +44,7 @@ const MAX_COUNTED_BYTES: u64 = 64 << 20;
 const INTERRUPTED: &str = "interrupted. The restore continues and replaces this service's data, unless `plan stop restore` \
     is in time. v2 keys are not copied and nothing is compared, so repeat the command before clients move";
 
+/// The result of a migration, which is printed at the end.
 #[derive(Serialize)]
 struct Migrated {
     /// The ID of the imported snapshot.
@@ -63,6 +64,7 @@ struct Snapshot {
     import: Backup,
     database: Database,
     v2: v2::Keys,
+    /// The source's users and roles, each with a description of its roles or permissions.
     grants: BTreeSet<(String, String)>,
     /// The revision at which the source's members were found to have equal data.
     equal_at: i64,
@@ -72,7 +74,7 @@ struct Snapshot {
 pub(crate) async fn run(
     client: &Client,
     args: &MigrateArgs,
-    waiting: WaitSettings,
+    wait_settings: WaitSettings,
     output: &Output,
 ) -> Result<(), Failure> {
     let members = Members::find(args).await?;
@@ -105,7 +107,7 @@ pub(crate) async fn run(
         _ = tokio::signal::ctrl_c() => Err(Failure::GaveUp(INTERRUPTED.to_owned())),
         never = send_heartbeats(client) => match never {},
         migrated = async {
-            restore(client, &snapshot.import.id, &destination.service, &waiting).await?;
+            restore(client, &snapshot.import.id, &destination.service, &wait_settings).await?;
             Box::pin(compare(client, &members, &destination, snapshot, args)).await
         } => migrated,
     };
@@ -261,17 +263,17 @@ async fn end_heartbeats(client: &Client) {
 
 async fn restore(
     client: &Client,
-    import: &str,
-    before: &ServiceStatus,
-    waiting: &WaitSettings,
+    import_id: &str,
+    status_before: &ServiceStatus,
+    wait_settings: &WaitSettings,
 ) -> Result<(), Failure> {
     client.ask(&Request::of(&BeginMigration {})).await?;
     let command = Restore {
-        backup: import.to_owned(),
+        backup: import_id.to_owned(),
         ..Restore::default()
     };
-    let started = restore::start(client, &command, false, waiting).await;
-    let was_incomplete = before
+    let started = restore::start(client, &command, false, wait_settings).await;
+    let was_incomplete = status_before
         .conditions
         .iter()
         .any(|condition| condition.code == Code::MigrationIncomplete);
@@ -287,7 +289,7 @@ async fn restore(
     }
     let (_, operation) = started?;
     restore::print_restored_users(client).await;
-    super::operations::until_succeeded(client, &operation, waiting).await
+    super::operations::until_succeeded(client, &operation, wait_settings).await
 }
 
 /// Compares the restored cluster with the source. It also copies the v2 keys, but only after it has

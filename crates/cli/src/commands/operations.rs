@@ -121,12 +121,12 @@ pub(super) async fn wait_if(
 pub(super) async fn until_succeeded(
     client: &Client,
     id: &str,
-    waiting: &WaitSettings,
+    wait_settings: &WaitSettings,
 ) -> Result<(), Failure> {
     let client = &client.for_polling();
     let mut stage = (OperationStage::Working, Instant::now());
-    let unfinished_message = unfinished_message(id, &waiting.plan);
-    wait::until(waiting, &unfinished_message, async || {
+    let unfinished_message = unfinished_message(id, &wait_settings.plan);
+    wait::until(wait_settings, &unfinished_message, async || {
         let operation = client.call(&GetOperation { id: id.to_owned() }).await?;
         let progress = match progress(operation) {
             Ok(Some(progress)) => progress,
@@ -145,7 +145,7 @@ pub(super) async fn until_succeeded(
             OperationStage::Deploying => DEPLOYMENT_TIMEOUT,
             OperationStage::Working | OperationStage::Preparing => Duration::MAX,
         };
-        if waiting.time_limit.is_none() && stage.1.elapsed() >= limit {
+        if wait_settings.time_limit.is_none() && stage.1.elapsed() >= limit {
             return Ok(PollResult::Failed(Failure::GaveUp(format!(
                 "the change is accepted, but the members do not serve after {} s; see `status`. {}",
                 limit.as_secs(),
@@ -155,10 +155,13 @@ pub(super) async fn until_succeeded(
         Ok(PollResult::Pending(rows(&status, &progress)))
     })
     .await?;
-    if !waiting.json {
+    if !wait_settings.json {
         // The operation has succeeded, so a failure to read the status must not fail the command.
         let status = client.read(&status_request()).await.ok();
-        eprintln!("{}", success_message(id, &waiting.plan, status.as_ref()));
+        eprintln!(
+            "{}",
+            success_message(id, &wait_settings.plan, status.as_ref())
+        );
     }
     Ok(())
 }
@@ -168,19 +171,19 @@ pub(super) async fn until_succeeded(
 pub(super) async fn until_members_stop(
     client: &Client,
     id: &str,
-    waiting: &WaitSettings,
+    wait_settings: &WaitSettings,
 ) -> Result<(), Failure> {
     let client = &client.for_polling();
     // There is no time limit here: staging a large backup takes long, and `--timeout` applies only
     // to `--wait`.
-    let mut display = Progress::new(waiting.json, waiting.verbose);
+    let mut display = Progress::new(wait_settings.json, wait_settings.verbose);
     wait::poll_until_done(&mut display, async || {
         let operation = client.call(&GetOperation { id: id.to_owned() }).await?;
         Ok(match progress(operation) {
             Ok(Some(progress)) if progress.stage == OperationStage::Preparing => {
                 PollResult::Pending(phases::rows(
                     &client.read(&status_request()).await?,
-                    &waiting.plan,
+                    &wait_settings.plan,
                 ))
             }
             Ok(_) => PollResult::Done(()),

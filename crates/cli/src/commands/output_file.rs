@@ -51,10 +51,10 @@ pub(crate) const ONLY_FILES: &str = "This command creates its file only once the
 ///
 /// # Errors
 ///
-/// If the command fails, or a signal interrupts it. `what` names the unsaved file in the message
-/// about the interruption.
+/// If the command fails, or a signal interrupts it. `file_description` names the unsaved file in
+/// the message about the interruption.
 pub(crate) async fn interruptible(
-    what: &str,
+    file_description: &str,
     command: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
     tokio::select! {
@@ -65,7 +65,9 @@ pub(crate) async fn interruptible(
         Some(()) = sigterm() => {}
         result = command => return result,
     }
-    Err(Failure::GaveUp(format!("interrupted: no {what} was saved")))
+    Err(Failure::GaveUp(format!(
+        "interrupted: no {file_description} was saved"
+    )))
 }
 
 #[cfg(unix)]

@@ -72,18 +72,18 @@ pub(crate) async fn restore(
         let why = "a prefix cannot be empty. To restore all keys while the cluster serves, use --all-keys";
         return Err(Failure::Usage(why.to_owned()));
     }
-    let wanted = request.backup.clone();
-    if is_elsewhere(&wanted) {
+    let requested_backup = request.backup.clone();
+    if is_elsewhere(&requested_backup) {
         if request.dry_run {
             let why = "a dry run needs a backup in the store. Run `backup import` first, or compare the \
                        file with `backup diff`";
             return Err(Failure::Usage(why.to_owned()));
         }
-        request.backup = import(client, &wanted, false).await?.id;
+        request.backup = import(client, &requested_backup, false).await?.id;
     }
     let mut notes = Vec::new();
-    if wanted.starts_with("latest") && !is_elsewhere(&wanted) {
-        let backup = resolve_for_restore(client, &wanted).await?;
+    if requested_backup.starts_with("latest") && !is_elsewhere(&requested_backup) {
+        let backup = resolve_for_restore(client, &requested_backup).await?;
         notes = backup.notes;
         request.backup = backup.id;
     }
@@ -126,14 +126,14 @@ pub(crate) async fn restore(
         cluster_id: Some(order.cluster_id.clone()),
         ..request
     };
-    let begun = client.call(&confirmed).await?;
-    let ended = until_ended(client, begun, output).await?;
-    output.data(&ended, format_status)?;
-    match ended.state {
+    let started_restore = client.call(&confirmed).await?;
+    let final_status = until_ended(client, started_restore, output).await?;
+    output.data(&final_status, format_status)?;
+    match final_status.state {
         PartialState::Complete => Ok(()),
         _ => Err(Failure::NotDone(format!(
             "the partial restore is not complete: {}",
-            one_line(&ended.progress())
+            one_line(&final_status.progress())
         ))),
     }
 }
@@ -149,12 +149,12 @@ async fn until_ended(
     while restore.state == PartialState::Running {
         tokio::time::sleep(POLL_INTERVAL).await;
         let row = match client.call(&GetPartialRestore {}).await {
-            Ok(now) if now.begun_at_ms != restore.begun_at_ms => {
+            Ok(polled) if polled.begun_at_ms != restore.begun_at_ms => {
                 let why = "another partial restore has begun since. `events` says how this one ended";
                 return Err(Failure::NotDone(why.to_owned()));
             }
-            Ok(now) => {
-                (restore, last_response) = (now, Instant::now());
+            Ok(polled) => {
+                (restore, last_response) = (polled, Instant::now());
                 let phase = if restore.writes.is_some() {
                     "writing keys"
                 } else {
@@ -205,7 +205,7 @@ pub(crate) fn format_status(restore: &PartialRestore) -> String {
 
 /// Formats one line per category of keys (added, overwritten and so on) with its count, followed by
 /// the names of keys that the operator should review.
-fn format_counts(keys: &Tally, named_at_most: usize) -> String {
+fn format_counts(keys: &Tally, max_names: usize) -> String {
     let line = |count: u64, what: &dyn std::fmt::Display| format!("{count:>9} {what}\n");
     let writes = [
         (keys.added, KeyRemark::Added),
@@ -229,18 +229,18 @@ fn format_counts(keys: &Tally, named_at_most: usize) -> String {
         );
     }
     let remarks = keys.named.iter().chain(&keys.listed);
-    for named in remarks.filter(|it| writes.iter().all(|(_, why)| *why != it.why)) {
-        text += &line(named.count, &format!("{}:", named.why));
-        text += &format_key_names(named, named_at_most);
+    for group in remarks.filter(|it| writes.iter().all(|(_, why)| *why != it.why)) {
+        text += &line(group.count, &format!("{}:", group.why));
+        text += &format_key_names(group, max_names);
     }
     text
 }
 
-fn format_key_names(named: &NamedKeys, at_most: usize) -> String {
-    let shown = &named.keys[..named.keys.len().min(at_most)];
-    let more = named.count.saturating_sub(shown.len() as u64);
+fn format_key_names(group: &NamedKeys, max_names: usize) -> String {
+    let names = &group.keys[..group.keys.len().min(max_names)];
+    let more = group.count.saturating_sub(names.len() as u64);
     let more = (more > 0).then(|| format!("and {more} more"));
-    shown
+    names
         .iter()
         .chain(&more)
         .map(|key| format!("{:12}{key}\n", ""))

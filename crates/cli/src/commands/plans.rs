@@ -126,7 +126,7 @@ pub(super) async fn run(
     context: &Context<'_>,
 ) -> Result<(), Failure> {
     let output = context.output;
-    let (target, verb) = match command {
+    let (target, action) = match command {
         PlanCommand::List(request) => return context.show_as_is(&request).await,
         PlanCommand::Status { plan: None } => {
             return status::active_plans(&context.client()?, output).await;
@@ -197,7 +197,7 @@ pub(super) async fn run(
         PlanCommand::ForceRestart { target, wait } => (target, Verb::Restart(wait)),
         PlanCommand::ForceComplete(target) => (target, Verb::Complete),
     };
-    control(&target.plan.name, target.part, verb, context).await
+    control(&target.plan.name, target.part, action, context).await
 }
 
 /// Prints a plan as a tree, for `plan status PLAN` and `update status`.
@@ -210,16 +210,16 @@ pub(super) async fn show(plan: &str, context: &Context<'_>) -> Result<(), Failur
 pub(super) async fn control(
     plan: &str,
     part: PlanElementArgs,
-    verb: Verb,
+    action: Verb,
     context: &Context<'_>,
 ) -> Result<(), Failure> {
-    let (command, done) = match verb {
+    let (command, past_participle) = match action {
         Verb::Pause => ("interrupt", "paused"),
         Verb::Resume { .. } => ("continue", "resumed"),
         Verb::Restart(_) => ("restart", "restarted"),
         Verb::Complete => ("forceComplete", "forced to complete"),
     };
-    let sentence = format!("{} has been {done}.", part.describe(plan));
+    let sentence = format!("{} has been {past_participle}.", part.describe(plan));
     let request = ControlPlan {
         plan: plan.to_owned(),
         command: command.to_owned(),
@@ -227,7 +227,7 @@ pub(super) async fn control(
         step: part.step,
         dry_run: part.dry_run.is_set,
         discard_unsaved: matches!(
-            verb,
+            action,
             Verb::Resume {
                 discard_unsaved: true,
                 ..
@@ -239,7 +239,7 @@ pub(super) async fn control(
         return accepted::print_dry_run(context.output, &answer);
     }
     accepted::print_sentence(context.output, &answer, &sentence)?;
-    match verb {
+    match action {
         Verb::Restart(wait) | Verb::Resume { wait, .. } => {
             operations::wait_if(wait, &answer, plan, context).await
         }

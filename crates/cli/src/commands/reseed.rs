@@ -37,13 +37,13 @@ pub(crate) async fn run(args: &ReseedArgs, context: &Context<'_>) -> Result<(), 
     let status: ServiceStatus = client.read(&status_request()).await?;
     let conditions = &status.conditions;
     let copies = candidates::from_conditions(conditions);
-    let newer = newer_than(copies, pod);
+    let newer_warning = newer_than(copies, pod);
 
     let mut consequences = String::new();
     if !copies.is_empty() {
         consequences = format!("{}\n", candidates::format_table(copies, Paint::Plain));
     }
-    consequences.extend(newer.iter().map(|warning| format!("{warning}\n")));
+    consequences.extend(newer_warning.iter().map(|warning| format!("{warning}\n")));
     if let Some(waiting) = &status.waiting {
         consequences += &format!("Status: {}\n", waiting.text);
     }
@@ -66,7 +66,7 @@ pub(crate) async fn run(args: &ReseedArgs, context: &Context<'_>) -> Result<(), 
     }
     if !args.yes.is_set {
         confirm(&consequences, &format!("Reseed from {pod}?"))?;
-    } else if let Some(warning) = newer {
+    } else if let Some(warning) = newer_warning {
         eprintln!("warning: {warning}");
     }
     let answer = client.ask(&Request::start(&args.request)).await?;

@@ -74,9 +74,9 @@ pub(crate) async fn run(
 /// Splits unused reservations into those that a service may still need (first) and the rest
 /// (second).
 fn partition_in_doubt(
-    found: Vec<UnusedReservation>,
+    reservations: Vec<UnusedReservation>,
 ) -> (Vec<UnusedReservation>, Vec<UnusedReservation>) {
-    found.into_iter().partition(|it| it.in_doubt)
+    reservations.into_iter().partition(|it| it.in_doubt)
 }
 
 fn print_in_doubt(in_doubt: &[UnusedReservation]) {
@@ -90,13 +90,13 @@ fn print_in_doubt(in_doubt: &[UnusedReservation]) {
 
 async fn release(
     client: &Client,
-    found: Vec<UnusedReservation>,
+    reservations: Vec<UnusedReservation>,
     args: &ReservationsArgs,
     output: &Output,
 ) -> Result<(), Failure> {
     let chosen = match args.ids.is_empty() {
         true => {
-            let (in_doubt, unused) = partition_in_doubt(found);
+            let (in_doubt, unused) = partition_in_doubt(reservations);
             print_in_doubt(&in_doubt);
             if unused.is_empty() && !in_doubt.is_empty() {
                 return output.print("Nothing was freed.");
@@ -104,7 +104,7 @@ async fn release(
             unused
         }
         false => select_by_ids(
-            found,
+            reservations,
             &args.ids.iter().map(String::as_str).collect::<Vec<_>>(),
         )?,
     };
@@ -113,7 +113,7 @@ async fn release(
             .print("There is nothing to free. A service uses each reservation.");
     }
     let table = format_table(&chosen, utc::now());
-    let what = match chosen.iter().any(|it| it.in_doubt) {
+    let heading = match chosen.iter().any(|it| it.in_doubt) {
         true => IN_DOUBT,
         false => UNUSED,
     };
@@ -121,10 +121,10 @@ async fn release(
         let preview = super::accepted::dry_run_text(
             "These reservations would be freed, and their volumes deleted.",
         );
-        return output.print(&format!("{what}\n{table}{preview}"));
+        return output.print(&format!("{heading}\n{table}{preview}"));
     }
     if !args.yes {
-        let consequences = format!("{what}\n{table}Their volumes are deleted.");
+        let consequences = format!("{heading}\n{table}Their volumes are deleted.");
         confirm(&consequences, "Free them?")?;
     }
     for reservation in &chosen {
@@ -140,49 +140,52 @@ async fn release(
 /// Returns the reservations whose own ID or framework ID is in `ids`. Fails if an ID matches no
 /// reservation.
 fn select_by_ids(
-    found: Vec<UnusedReservation>,
+    reservations: Vec<UnusedReservation>,
     ids: &[&str],
 ) -> Result<Vec<UnusedReservation>, Failure> {
-    let has = |it: &UnusedReservation, id: &str| {
+    let has_id = |it: &UnusedReservation, id: &str| {
         it.id == *id || it.framework_id.as_deref() == Some(id)
     };
-    if let Some(unknown) = ids.iter().find(|id| !found.iter().any(|it| has(it, id))) {
+    if let Some(unknown) = ids
+        .iter()
+        .find(|id| !reservations.iter().any(|it| has_id(it, id)))
+    {
         return Err(Failure::Usage(format!(
             "nothing is freed: {unknown} names no reservation that could be freed. \
              `debug reservations` lists them"
         )));
     }
-    let chosen = found.into_iter();
-    let chosen = chosen.filter(|it| ids.iter().any(|id| has(it, id)));
+    let chosen = reservations.into_iter();
+    let chosen = chosen.filter(|it| ids.iter().any(|id| has_id(it, id)));
     Ok(chosen.collect())
 }
 
 const HEADINGS: [&str; 5] = ["AGENT", "ROLE", "MADE FOR", "VOLUME", "AGE"];
 
-fn cells(it: &UnusedReservation, now: u64) -> [Cell; 5] {
-    let made = it
+fn cells(reservation: &UnusedReservation, now_ms: u64) -> [Cell; 5] {
+    let age = reservation
         .made_at_ms
-        .map(|at| etcd_api::summary::duration(now.saturating_sub(at)));
+        .map(|at| etcd_api::summary::duration(now_ms.saturating_sub(at)));
     [
-        Cell::plain(it.host.clone()),
-        Cell::plain(it.role.clone()),
-        Cell::plain(format!("{} {}", it.service, it.pod)),
-        Cell::plain(format!("{} MB", it.volume_mb)),
-        Cell::maybe(made.as_deref()),
+        Cell::plain(reservation.host.clone()),
+        Cell::plain(reservation.role.clone()),
+        Cell::plain(format!("{} {}", reservation.service, reservation.pod)),
+        Cell::plain(format!("{} MB", reservation.volume_mb)),
+        Cell::maybe(age.as_deref()),
     ]
 }
 
-fn format_table(found: &[UnusedReservation], now: u64) -> String {
+fn format_table(reservations: &[UnusedReservation], now_ms: u64) -> String {
     table::drawn(
         HEADINGS,
-        found.iter().map(|it| cells(it, now)),
+        reservations.iter().map(|it| cells(it, now_ms)),
         Paint::Plain,
     )
 }
 
 /// Formats reservations as a table that includes the reservation and framework IDs, which an
 /// operator passes to `--release`.
-fn format_table_with_ids(found: &[UnusedReservation], now: u64) -> String {
+fn format_table_with_ids(reservations: &[UnusedReservation], now_ms: u64) -> String {
     let [agent, role, made_for, volume, age] = HEADINGS;
     let heads = [
         agent,
@@ -193,8 +196,8 @@ fn format_table_with_ids(found: &[UnusedReservation], now: u64) -> String {
         "RESERVATION",
         "FRAMEWORK",
     ];
-    let rows = found.iter().map(|it| {
-        let [agent, role, made_for, volume, age] = cells(it, now);
+    let rows = reservations.iter().map(|it| {
+        let [agent, role, made_for, volume, age] = cells(it, now_ms);
         let id = Cell::plain(it.id.clone());
         let framework = Cell::maybe(it.framework_id.as_deref());
         [agent, role, made_for, volume, age, id, framework]

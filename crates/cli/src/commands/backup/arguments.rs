@@ -137,14 +137,14 @@ pub(crate) async fn run(
         BackupCommand::Create {
             request, verify, ..
         } if request.dry_run => {
-            let then = if verify {
+            let verification_note = if verify {
                 " It would then be verified by a test restore."
             } else {
                 ""
             };
             context
                 .show(&request, |backup| {
-                    accepted::dry_run_text(&(backup.notes.join(" ") + then))
+                    accepted::dry_run_text(&(backup.notes.join(" ") + verification_note))
                 })
                 .await
         }

@@ -40,7 +40,7 @@ pub(super) async fn preview(pod: String, context: &Context<'_>) -> Result<(), Fa
 pub(crate) async fn save(
     client: &Client,
     pod: &str,
-    waiting: &WaitSettings,
+    wait_settings: &WaitSettings,
     output: &Output,
 ) -> Result<(), Failure> {
     let list = ListRetainedVolumes {
@@ -58,13 +58,13 @@ pub(crate) async fn save(
 
     let polling = client.for_polling();
     let mut after = Vec::new();
-    wait::until(waiting, STILL_SAVING, async || {
-        let now = polling.call(&list).await?;
-        let in_progress = now.volumes.iter().filter(|volume| {
+    wait::until(wait_settings, STILL_SAVING, async || {
+        let polled = polling.call(&list).await?;
+        let in_progress = polled.volumes.iter().filter(|volume| {
             matches!(volume.state, VolumeState::Reading | VolumeState::Saving)
         });
         let rows: Vec<Row> = in_progress.map(|volume| progress(pod, volume)).collect();
-        after = merge(std::mem::take(&mut after), now.volumes);
+        after = merge(std::mem::take(&mut after), polled.volumes);
         Ok(if rows.is_empty() {
             PollResult::Done(())
         } else {
@@ -85,17 +85,17 @@ pub(crate) async fn save(
 /// it had been saved, or found empty, keeps that result while other volumes are still being saved.
 fn merge(
     earlier: Vec<RetainedVolume>,
-    mut now: Vec<RetainedVolume>,
+    mut latest: Vec<RetainedVolume>,
 ) -> Vec<RetainedVolume> {
-    now.retain(|volume| volume.state != VolumeState::Released);
+    latest.retain(|volume| volume.state != VolumeState::Released);
     for volume in earlier {
         let is_done = matches!(volume.state, VolumeState::Saved | VolumeState::Empty);
-        let mut retained = now.iter().map(|other| &other.reservation_id);
+        let mut retained = latest.iter().map(|other| &other.reservation_id);
         if is_done && retained.all(|id| *id != volume.reservation_id) {
-            now.push(volume);
+            latest.push(volume);
         }
     }
-    now
+    latest
 }
 
 fn progress(pod: &str, volume: &RetainedVolume) -> Row {
@@ -120,20 +120,20 @@ fn results(
         .filter(|volume| volume.state != VolumeState::Released)
     {
         let name = format!("volume of {pod} on {}", volume.host);
-        let now = after
+        let current = after
             .iter()
             .find(|other| other.reservation_id == volume.reservation_id);
-        match now.map(|now| (now.state, now)) {
-            Some((VolumeState::Saved, now)) => {
-                for backup in &now.backups {
+        match current.map(|current| (current.state, current)) {
+            Some((VolumeState::Saved, current)) => {
+                for backup in &current.backups {
                     done.push(describe_backup(&backup.id, backup.is_database_only));
                 }
             }
             Some((VolumeState::Empty, _)) => {
                 done.push(format!("The {name} was read, and has no data that needs a backup."));
             }
-            Some((VolumeState::Failed, now)) => {
-                let cause = now.detail.as_deref().unwrap_or_default().trim_end_matches('.');
+            Some((VolumeState::Failed, current)) => {
+                let cause = current.detail.as_deref().unwrap_or_default().trim_end_matches('.');
                 not_done.push(format!("the {name} is not saved: {cause}. It is kept"));
             }
             Some((VolumeState::Released, _)) | None => not_done.push(format!(
@@ -156,12 +156,12 @@ fn results(
 }
 
 fn describe_backup(id: &str, is_database_only: bool) -> String {
-    let limit = if is_database_only {
+    let caveat = if is_database_only {
         " It has the database alone, without the WAL, so it may lack the member's last writes."
     } else {
         ""
     };
-    format!("Saved as backup {id}.{limit} Compare it with `backup diff {id} now`.")
+    format!("Saved as backup {id}.{caveat} Compare it with `backup diff {id} now`.")
 }
 
 #[cfg(test)]

@@ -18,8 +18,8 @@ pub(super) async fn verify(
     client: &Client,
     request: &VerifyBackup,
 ) -> Result<Backup, Failure> {
-    let begun = start_when_free(client, &Request::of(request)).await?;
-    wait_for_verification(client, &begun).await
+    let initial = start_when_free(client, &Request::of(request)).await?;
+    wait_for_verification(client, &initial).await
 }
 
 /// Waits for the verification that the scheduler starts by itself for a new backup. Requests a
@@ -36,28 +36,27 @@ pub(super) async fn verify_once(
 }
 
 /// Whether `backup` has a final verification result: either a result that differs from the one in
-/// the earlier state `begun`, or any error. An unchanged error counts because a missing or
+/// the earlier state `initial`, or any error. An unchanged error counts because a missing or
 /// truncated archive is marked as failed before the verification begins.
-fn has_result(backup: &Backup, begun: &Backup) -> bool {
-    backup
-        .verified
-        .as_ref()
-        .is_some_and(|now| now.error.is_some() || begun.verified.as_ref() != Some(now))
+fn has_result(backup: &Backup, initial: &Backup) -> bool {
+    backup.verified.as_ref().is_some_and(|result| {
+        result.error.is_some() || initial.verified.as_ref() != Some(result)
+    })
 }
 
 /// Polls the backup until its verification has ended, and returns the backup. If no verification
 /// has run, or a restart of the scheduler has interrupted it, this requests a new one.
-async fn wait_for_end(client: &Client, begun: &Backup) -> Result<Backup, Failure> {
+async fn wait_for_end(client: &Client, initial: &Backup) -> Result<Backup, Failure> {
     let command = VerifyBackup {
-        id: begun.id.clone(),
+        id: initial.id.clone(),
         dry_run: false,
     };
     let (mut starts, mut refusals) = (0..MAX_RESTARTS, 1..START_ATTEMPTS);
     loop {
-        let backup = poll(client, &begun.id).await?;
+        let backup = poll(client, &initial.id).await?;
         if backup.is_being_verified {
             progress("a task restores the backup");
-        } else if has_result(&backup, begun) || backup.verification_failure.is_some() {
+        } else if has_result(&backup, initial) || backup.verification_failure.is_some() {
             return Ok(backup);
         } else {
             match client.ask(&Request::of(&command)).await {
@@ -76,20 +75,20 @@ async fn wait_for_end(client: &Client, begun: &Backup) -> Result<Backup, Failure
     }
 }
 
-/// Waits for the verification of a backup, and fails unless it succeeded. `begun` is the state of
+/// Waits for the verification of a backup, and fails unless it succeeded. `initial` is the state of
 /// the backup before the verification.
 async fn wait_for_verification(
     client: &Client,
-    begun: &Backup,
+    initial: &Backup,
 ) -> Result<Backup, Failure> {
-    let backup = wait_for_end(client, begun).await?;
+    let backup = wait_for_end(client, initial).await?;
     progress("");
     let continuous_error = backup
         .verified_moment
         .as_ref()
         .and_then(|it| it.error.as_ref());
     let why = match &backup.verified {
-        Some(now) if has_result(&backup, begun) => match &now.error {
+        Some(result) if has_result(&backup, initial) => match &result.error {
             None => match continuous_error {
                 None => return Ok(backup),
                 Some(why) => {

@@ -133,21 +133,21 @@ impl Description {
     /// stored now but omitted from `new`. The scheduler does not know the package's defaults, so
     /// its preview would otherwise show no change for those options.
     pub(super) fn with_restored_defaults(&self, new: &Value) -> Value {
-        let mut spelled_out = new.clone();
+        let mut with_defaults = new.clone();
         for option in self.differences(new).unwrap_or_default() {
-            let is_own = find_option(&option)
+            let is_startup_option = find_option(&option)
                 .is_some_and(|row| row.change.only_at_start && !row.names_a_binary());
-            if is_own
+            if is_startup_option
                 && value_in(new, &option).is_none()
                 && let Some((section, key)) = option.split_once('.')
             {
-                spelled_out = merged(
+                with_defaults = merged(
                     json!({section: {key: self.effective(new, &option)}}),
-                    &spelled_out,
+                    &with_defaults,
                 );
             }
         }
-        spelled_out
+        with_defaults
     }
 }
 

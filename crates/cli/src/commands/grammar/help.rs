@@ -57,24 +57,24 @@ const MAIN_EXAMPLES: [&str; 3] = [
 /// binary.
 pub(crate) const EXAMPLE_PREFIX: &str = "\n  dcos-etcd ";
 
-/// Adds the examples to the help of each command below `group`. `words` is the full name of
+/// Adds the examples to the help of each command below `group`. `command_path` is the full name of
 /// `group`, such as `debug pod`.
-pub(super) fn with_examples(group: Command, words: &str) -> Command {
+pub(super) fn with_examples(group: Command, command_path: &str) -> Command {
     group.mut_subcommands(|command| {
-        let words = format!("{words} {}", command.get_name());
-        let words = words.trim_start();
-        let command = with_examples(command, words);
-        match examples(words) {
+        let command_path = format!("{command_path} {}", command.get_name());
+        let command_path = command_path.trim_start();
+        let command = with_examples(command, command_path);
+        match examples(command_path) {
             Some(examples) => command.after_help(examples),
             None => command,
         }
     })
 }
 
-fn examples(words: &str) -> Option<String> {
+fn examples(command_path: &str) -> Option<String> {
     let matching = EXAMPLES
         .iter()
-        .filter(|example| format!("{example} ").starts_with(&format!("{words} ")));
+        .filter(|example| format!("{example} ").starts_with(&format!("{command_path} ")));
     let lines: String = matching
         .flat_map(|example| [EXAMPLE_PREFIX, example])
         .collect();

@@ -14,13 +14,13 @@ fn root() -> PathBuf {
 }
 
 /// Returns all files below `directory` that have the given extension, sorted.
-fn files(directory: &Path, ending: &str) -> Vec<PathBuf> {
+fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            found.extend(files(&path, ending));
-        } else if path.extension().is_some_and(|it| it == ending) {
+            found.extend(files(&path, extension));
+        } else if path.extension().is_some_and(|it| it == extension) {
             found.push(path);
         }
     }
@@ -89,11 +89,11 @@ fn parse_errors(page: &str) -> Vec<String> {
     let errors = calls(page).into_iter().filter_map(|call| {
         let typed = std::iter::once("dcos-etcd").chain(call.iter().map(String::as_str));
         let error = parse_command_line(&Call::new(typed.map(Into::into))).err()?;
-        let is_answer = matches!(
+        let is_help_or_version = matches!(
             error.kind(),
             ErrorKind::DisplayHelp | ErrorKind::DisplayVersion
         );
-        (!is_answer).then(|| format!("{call:?}: {}", error.kind()))
+        (!is_help_or_version).then(|| format!("{call:?}: {}", error.kind()))
     });
     errors.collect()
 }
@@ -193,12 +193,12 @@ fn is_shared(argument: &Arg) -> bool {
     SHARED_FLAGS.contains(&(&argument.to_string(), &help))
 }
 
-fn describe(group: &Command, words: &str, page: &mut String) {
+fn describe(group: &Command, command_path: &str, page: &mut String) {
     for command in group.get_subcommands().filter(|it| it.get_name() != "help") {
-        let level = if words.is_empty() { "##" } else { "###" };
-        let words = format!("{words} {}", command.get_name());
+        let level = if command_path.is_empty() { "##" } else { "###" };
+        let command_path = format!("{command_path} {}", command.get_name());
         let about = command.get_long_about().or(command.get_about()).unwrap();
-        *page += &format!("\n{level}{words}\n\n{about}\n");
+        *page += &format!("\n{level}{command_path}\n\n{about}\n");
         let own = command.get_arguments().filter(|it| !it.is_global_set());
         let (shared, own): (Vec<&Arg>, Vec<&Arg>) = own.partition(|it| is_shared(it));
         *page += &argument_table(own.into_iter());
@@ -206,7 +206,7 @@ fn describe(group: &Command, words: &str, page: &mut String) {
             let flags: Vec<String> = shared.iter().map(|it| format!("`{it}`")).collect();
             *page += &format!("\nShared flags: {}\n", flags.join(", "));
         }
-        describe(command, &words, page);
+        describe(command, &command_path, page);
     }
 }
 

@@ -25,17 +25,17 @@ pub(crate) fn explain(error: &clap::Error, words: &[impl AsRef<str>]) -> Option<
 }
 
 /// Returns the full name, such as `pod replace`, of every command and command group below `group`.
-/// `words` is the full name of `group` itself.
-fn commands_below(group: &clap::Command, words: &str) -> Vec<String> {
+/// `command_path` is the full name of `group` itself.
+fn commands_below(group: &clap::Command, command_path: &str) -> Vec<String> {
     let mut all = Vec::new();
     for command in group.get_subcommands() {
-        let words = format!("{words} {}", command.get_name())
+        let command_path = format!("{command_path} {}", command.get_name())
             .trim_start()
             .to_owned();
-        all.push(words.clone());
+        all.push(command_path.clone());
         // The subcommands of `debug config` duplicate those of `config`.
-        if words != "debug config" {
-            all.extend(commands_below(command, &words));
+        if command_path != "debug config" {
+            all.extend(commands_below(command, &command_path));
         }
     }
     all

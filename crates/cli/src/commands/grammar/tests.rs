@@ -12,11 +12,11 @@ fn parse_command<'a>(
     Ok(parse_command_line(&Call::new(words.map(Into::into)))?.1)
 }
 
-fn options_of(typed: &str) -> Result<String, String> {
+fn options_of(command_line: &str) -> Result<String, String> {
     let Ok(Command::Update(UpdateCommand::Start(args))) =
-        parse_command(typed.split_whitespace())
+        parse_command(command_line.split_whitespace())
     else {
-        panic!("{typed}");
+        panic!("{command_line}");
     };
     let options = update::options(&args).map_err(|why| why.to_string())?;
     Ok(options.unwrap().0)
@@ -25,11 +25,11 @@ fn options_of(typed: &str) -> Result<String, String> {
 #[test]
 fn what_cannot_be_meant_is_refused() {
     #[track_caller]
-    fn check(typed: &[&str], expected: &str) {
-        let error = parse_command(typed.iter().copied())
+    fn check(arguments: &[&str], expected: &str) {
+        let error = parse_command(arguments.iter().copied())
             .unwrap_err()
             .to_string();
-        assert!(error.contains(expected), "{typed:?}: {error}");
+        assert!(error.contains(expected), "{arguments:?}: {error}");
     }
     check(&["plna", "list"], "unrecognized subcommand 'plna'");
     check(&["plan", "watch"], "<PLAN>");
@@ -79,16 +79,16 @@ fn what_cannot_be_meant_is_refused() {
 fn times_and_options_are_understood() {
     assert_eq!(since("2h"), Ok(Since::Seconds(7200)));
 
-    let typed =
+    let command_line =
         "update start --set node.count=5 --set service.role=a-role --set service.user=";
-    let text = options_of(typed).unwrap();
+    let text = options_of(command_line).unwrap();
     let expected = r#"{"node":{"count":5},"service":{"role":"a-role","user":"root"}}"#;
     assert_eq!(text, expected);
 
     let mut file = tempfile::NamedTempFile::new().unwrap();
     std::io::Write::write_all(&mut file, br#"{"node": 3}"#).unwrap();
-    let typed = format!("{typed} --options={}", file.path().display());
-    let why = options_of(&typed).unwrap_err();
+    let command_line = format!("{command_line} --options={}", file.path().display());
+    let why = options_of(&command_line).unwrap_err();
     assert!(why.contains("node is no section"), "{why}");
 }
 
@@ -117,7 +117,7 @@ fn every_action_is_the_command_that_it_names() {
     use etcd_conditions::{Action, PlanCommand, Pod, Report};
     let pod = Pod::try_from("etcd-1".to_owned()).unwrap();
     let show = |report| Action::Show { report };
-    let of_step = Action::Plan {
+    let resume_step = Action::Plan {
         command: PlanCommand::Resume,
         plan: "update".into(),
         phase: Some("agents".into()),
@@ -167,7 +167,7 @@ fn every_action_is_the_command_that_it_names() {
             "plan force-restart",
         ),
         (Action::plan(PlanCommand::Stop, "restore"), "plan stop"),
-        (of_step, "plan resume"),
+        (resume_step, "plan resume"),
         (
             Action::set(&[("node.mem", "512"), ("node.cpus", "2")]),
             "update start",

@@ -51,16 +51,16 @@ impl Members {
             .into_iter()
             .flat_map(|names| names.split(','));
         let skipped: Vec<String> = skipped.map(|name| name.trim().to_owned()).collect();
-        let (mut answered, mut errors) = (Vec::new(), Vec::new());
+        let (mut responsive, mut errors) = (Vec::new(), Vec::new());
         for source in Source::all(args)? {
             match async { Ok::<_, Failure>(source.connect().await?.status().await?) }
                 .await
             {
-                Ok(status) => answered.push((source, status)),
+                Ok(status) => responsive.push((source, status)),
                 Err(error) => errors.push(error),
             }
         }
-        let Some((first, cluster)) = answered.first() else {
+        let Some((first, cluster)) = responsive.first() else {
             return Err(errors
                 .into_iter()
                 .next()
@@ -69,7 +69,7 @@ impl Members {
         errors
             .iter()
             .for_each(|error| eprintln!("warning: {error}"));
-        if answered
+        if responsive
             .iter()
             .any(|(_, status)| status.cluster_id != cluster.cluster_id)
         {
@@ -92,7 +92,7 @@ impl Members {
                 })?;
             skipped_ids.push(member.id);
         }
-        let (reference, status) = answered
+        let (reference, status) = responsive
             .iter()
             .find(|(_, status)| !skipped_ids.contains(&status.member_id))
             .cloned()
@@ -104,7 +104,7 @@ impl Members {
             reference_id: status.member_id,
             cluster_id: status.cluster_id,
             version: status.version,
-            given_urls: answered
+            given_urls: responsive
                 .into_iter()
                 .map(|(source, status)| (status.member_id, source))
                 .collect(),
@@ -114,12 +114,12 @@ impl Members {
 
     /// Compares every voter that is not skipped with the reference member.
     ///
-    /// `equal_at` is a revision at which an earlier comparison found equal keys. If the source is
-    /// still at that revision, the keys are not hashed again.
+    /// `equal_revision` is a revision at which an earlier comparison found equal keys. If the
+    /// source is still at that revision, the keys are not hashed again.
     pub(super) async fn compare(
         &self,
         args: &MigrateArgs,
-        equal_at: Option<i64>,
+        equal_revision: Option<i64>,
     ) -> Result<MemberReport, Failure> {
         let mut voters = self.reference.connect().await?.members().await?;
         voters.retain(|member| !member.is_learner);
@@ -133,7 +133,8 @@ impl Members {
             } else if member.id == self.reference_id {
                 report.equal.push(label(member));
             } else {
-                let result = Box::pin(self.compare_member(member, args, equal_at)).await;
+                let result =
+                    Box::pin(self.compare_member(member, args, equal_revision)).await;
                 report.add(
                     &label(member),
                     &reference,
@@ -179,18 +180,18 @@ impl Members {
         &self,
         member: &Member,
         args: &MigrateArgs,
-        equal_at: Option<i64>,
+        equal_revision: Option<i64>,
     ) -> Result<Vec<String>, Failure> {
         let other = self.find_url(member).await?;
-        let (mut differences, mut compared) =
-            (Vec::new(), equal_at.map(|revision| (revision, true)));
+        let (mut differences, mut last_key_comparison) =
+            (Vec::new(), equal_revision.map(|revision| (revision, true)));
         for _ in 0..ATTEMPTS {
             let before = read(&self.reference, args).await?;
             let reading = read(&other, args).await?;
             let after = read(&self.reference, args).await?;
             differences = reading.differences(&before, &after, true);
             if differences.is_empty() {
-                let has_same_keys = match compared {
+                let has_same_keys = match last_key_comparison {
                     Some((revision, result)) if revision == before.revision => result,
                     _ => {
                         Box::pin(have_same_keys(
@@ -200,7 +201,7 @@ impl Members {
                         .await?
                     }
                 };
-                compared = Some((before.revision, has_same_keys));
+                last_key_comparison = Some((before.revision, has_same_keys));
                 differences = reading.differences(&before, &after, has_same_keys);
             }
             if differences.is_empty() {

@@ -200,9 +200,9 @@ fn credentials(args: &MigrateArgs) -> Result<Option<(String, String)>, Failure> 
 async fn parse(
     snapshot: BoxStream<'static, Result<Vec<u8>, Failure>>,
 ) -> Result<Database, Failure> {
-    let wanted = ReadFilter {
+    let filter = ReadFilter {
         skips_checksum: true,
         ..ReadFilter::default()
     };
-    keys::parse(DownloadReader::new(snapshot), "the source", &wanted).await
+    keys::parse(DownloadReader::new(snapshot), "the source", &filter).await
 }

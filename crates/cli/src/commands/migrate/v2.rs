@@ -36,6 +36,7 @@ struct Tree {
     node: Node,
 }
 
+/// Where the source's v2 keys are copied to.
 enum Destination {
     /// The source does not serve the v2 API, so there is nothing to copy.
     NotServed,
@@ -44,6 +45,7 @@ enum Destination {
     V3Prefix(String),
 }
 
+/// The source's v2 keys, as they were read at one point in time.
 pub(super) struct Keys {
     destination: Destination,
     /// All v2 keys and directories by path, so a directory sorts before its keys. Each node comes
@@ -102,6 +104,8 @@ impl Keys {
             .count()
     }
 
+    /// Returns a label for each v2 key, and a text that differs if its value or modification index
+    /// differs.
     pub(super) fn fingerprints(self) -> impl Iterator<Item = (String, String)> {
         let nodes = self.nodes.into_iter();
         nodes.map(|(key, (node, _))| {
