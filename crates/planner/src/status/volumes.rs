@@ -104,7 +104,7 @@ pub(crate) fn is_destroyed(model: &Model, volume: &Volume) -> bool {
 }
 
 fn copies(model: &Model, volume: &Volume) -> Vec<ShownCopy> {
-    let shown = |copy: &DataCopy| ShownCopy {
+    let copy_row = |copy: &DataCopy| ShownCopy {
         cluster_id: known_cluster_id(copy.cluster_id),
         last_entry: copy.found.map(|found| found.log_end),
         custody: Some(match &copy.custody {
@@ -115,7 +115,8 @@ fn copies(model: &Model, volume: &Volume) -> Vec<ShownCopy> {
             custody => custody.clone(),
         }),
     };
-    let mut copies: Vec<ShownCopy> = volume.contents().copies.iter().map(shown).collect();
+    let mut copies: Vec<ShownCopy> =
+        volume.contents().copies.iter().map(copy_row).collect();
     let is_new = |own: &ShownCopy| {
         let is_listed = copies
             .iter()
@@ -134,16 +135,16 @@ fn of_last_member(model: &Model, volume: &Volume) -> Option<ShownCopy> {
     if let Some(name) = state.slot_with(volume.id()) {
         let slot = &state.slots()[name];
         slot.membership().enrolled()?;
-        let noted = slot.found_cluster_id();
+        let found_cluster_id = slot.found_cluster_id();
         if !slot.is_being_compared() {
             return Some(ShownCopy {
-                cluster_id: noted.or(state.cluster().id()),
+                cluster_id: found_cluster_id.or(state.cluster().id()),
                 last_entry: None,
                 custody: None,
             });
         }
         return Some(ShownCopy {
-            cluster_id: Some(noted?),
+            cluster_id: Some(found_cluster_id?),
             last_entry: crate::copies::last_entry(model, name),
             custody: Some(Custody::Unsaved),
         });
@@ -194,23 +195,23 @@ fn hold(model: &Model, volume: &Volume) -> Option<ReleaseBlocker> {
 /// Returns, for each data copy on a slot's volume, why the release guard keeps it. An entry is
 /// `None` if the copy may be deleted.
 fn holds_of_copies(model: &Model, volume: &Volume) -> Vec<Option<ReleaseBlocker>> {
-    let hold = |copy| {
+    let blocker = |copy| {
         let voters = Voters::of(&model.state, quorum::is_confirmed(model));
         let backups = Backups::of(model, model.clock);
         release_guard::permit(Subject::Copy(volume, copy), &backups, &voters).err()
     };
-    volume.contents().copies.iter().map(hold).collect()
+    volume.contents().copies.iter().map(blocker).collect()
 }
 
 /// Returns a sentence that explains why a slot's volume keeps replaced data, if the backup store is
 /// the cause.
 pub(crate) fn store_obstacle(model: &Model, volume: &Volume) -> Option<&'static str> {
-    let holds = holds_of_copies(model, volume);
-    if holds.contains(&Some(ReleaseBlocker::BackupUnconfirmed)) {
+    let blockers = holds_of_copies(model, volume);
+    if blockers.contains(&Some(ReleaseBlocker::BackupUnconfirmed)) {
         Some(
             "The volume keeps replaced data until the backup store can be listed and shows its safety backup.",
         )
-    } else if holds.contains(&Some(ReleaseBlocker::SlowStore)) {
+    } else if blockers.contains(&Some(ReleaseBlocker::SlowStore)) {
         Some(
             "The volume keeps replaced data, since the backup store takes too long to list. A listing confirms a backup only for 60 s from its start.",
         )

@@ -18,6 +18,8 @@ impl fmt::Display for NotAdopted {
 impl std::error::Error for NotAdopted {}
 
 impl NotAdopted {
+    /// Returns why the service is not adopted, with the remedies. If a remedy has a shell command,
+    /// a hint for a secured Mesos follows.
     pub(crate) fn cause_and_remedies(&self) -> (String, Vec<Remedy>) {
         let (cause, mut remedies) = self.cause_and_steps();
         if remedies
@@ -30,6 +32,7 @@ impl NotAdopted {
         (cause, remedies)
     }
 
+    /// Returns the cause and the remedies that are specific to this variant, without general hints.
     fn cause_and_steps(&self) -> (String, Vec<Remedy>) {
         let manual = |text: &str| vec![Remedy::manual(text)];
         match self {
@@ -53,17 +56,17 @@ impl NotAdopted {
             ),
             NotAdopted::VolumesMissing { volumes, running } => {
                 let stop = running.as_ref().map(|framework| teardown(&framework.0));
-                let first = stop
+                let stop_instruction = stop
                     .as_ref()
                     .map(|stop| format!("stop the last members with {stop}, and then "));
                 let release = Action::ReleaseReservations;
-                let read = Remedy::command(
+                let compare_volumes = Remedy::command(
                     "If they are permanently lost, have the remaining volumes compared with the backups, which starts no member:",
                     Action::plan(PlanCommand::Start, "recovery"),
                 );
                 let text = format!(
                     "To delete those volumes instead, with any writes that no backup has, {}run {release}",
-                    first.unwrap_or_default()
+                    stop_instruction.unwrap_or_default()
                 );
                 (
                     format!(
@@ -71,7 +74,7 @@ impl NotAdopted {
                     ),
                     vec![
                         Remedy::manual("Bring back the agents"),
-                        read.only_if(Precondition::NothingElseHelps),
+                        compare_volumes.only_if(Precondition::NothingElseHelps),
                         Remedy::new(text, stop.into_iter().chain([release]))
                             .only_if(Precondition::DataNotNeeded),
                     ],

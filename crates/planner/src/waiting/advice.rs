@@ -211,7 +211,7 @@ fn shut_out(has_quorum: bool, members: &str) -> (String, Vec<Remedy>) {
         Remedy::new(text, [Action::CheckNetwork])
     };
     if !has_quorum {
-        let ask = Action::Shell {
+        let health_check = Action::Shell {
             command: "etcdctl endpoint health".to_owned(),
         };
         return (
@@ -220,8 +220,10 @@ fn shut_out(has_quorum: bool, members: &str) -> (String, Vec<Remedy>) {
             ),
             vec![
                 Remedy::new(
-                    format!("Ask a member with {ask} before you restore anything"),
-                    [ask],
+                    format!(
+                        "Ask a member with {health_check} before you restore anything"
+                    ),
+                    [health_check],
                 ),
                 check("Then check whether the hosts are up, and"),
             ],
@@ -245,7 +247,7 @@ fn shut_out(has_quorum: bool, members: &str) -> (String, Vec<Remedy>) {
     )
 }
 
-fn uninstalling(hosts: &[Hostname], lost: &[Hostname]) -> (String, Vec<Remedy>) {
+fn uninstalling(hosts: &[Hostname], lost_hosts: &[Hostname]) -> (String, Vec<Remedy>) {
     let mut cause = "the service is being uninstalled".to_owned();
     if !hosts.is_empty() {
         cause += &format!(
@@ -253,14 +255,14 @@ fn uninstalling(hosts: &[Hostname], lost: &[Hostname]) -> (String, Vec<Remedy>) 
             listed(hosts)
         );
     }
-    if lost.is_empty() {
+    if lost_hosts.is_empty() {
         return (cause, Vec::new());
     }
     let skip = Action::Uninstall {
         skip_lost_agents: true,
     };
     (
-        format!("{cause}. Lost agents: {}", listed(lost)),
+        format!("{cause}. Lost agents: {}", listed(lost_hosts)),
         vec![
             Remedy::command("Bring them back within 10 min, or use", skip)
                 .only_if(Precondition::NothingElseHelps),
@@ -281,7 +283,11 @@ fn uninstalled(left_behind: &[Hostname]) -> (String, Vec<Remedy>) {
 
 /// Returns the cause and remedies for a paused pod. The command to enter the pod uses the task ID,
 /// because a leaving member's task has the same name as its successor's.
-fn paused(pod: SlotName, by: &Initiator, task: Option<&TaskId>) -> (String, Vec<Remedy>) {
+fn paused(
+    pod: SlotName,
+    initiator: &Initiator,
+    task: Option<&TaskId>,
+) -> (String, Vec<Remedy>) {
     let enter = task.map(|task| {
         let command = format!("dcos task exec -it {} bash", task.0);
         Remedy::command("Enter it with", Action::Shell { command })
@@ -290,7 +296,7 @@ fn paused(pod: SlotName, by: &Initiator, task: Option<&TaskId>) -> (String, Vec<
     let resume = Remedy::command("When your work in the pod is done, run", resume)
         .only_if(Precondition::WorkDone);
     (
-        format!("{by} has paused the pod, and etcd does not run"),
+        format!("{initiator} has paused the pod, and etcd does not run"),
         enter.into_iter().chain([resume]).collect(),
     )
 }
@@ -306,17 +312,17 @@ fn clients_switch(scheme: &str) -> (String, Vec<Remedy>) {
 }
 
 fn clients_renew() -> (String, Vec<Remedy>) {
-    let authority = Action::Show {
+    let show_ca = Action::Show {
         report: Report::Authority,
     };
     let resume = Action::plan(PlanCommand::Resume, PlanName::RotateCa);
     let renew = format!(
-        "Give each client the output of {authority}, and a new certificate if it has one. Then restart it"
+        "Give each client the output of {show_ca}, and a new certificate if it has one. Then restart it"
     );
     (
         "clients need the new CA before the old one is dropped".to_owned(),
         vec![
-            Remedy::new(renew, [authority]),
+            Remedy::new(renew, [show_ca]),
             Remedy::command("When all clients are ready, run", resume)
                 .only_if(Precondition::ClientsReady),
         ],

@@ -22,6 +22,7 @@ pub enum Cause {
     NotVoter(SlotName),
     #[error("waiting for the first answer of {0}")]
     NotAsked(SlotName),
+    /// The member does not respond. The text is the error of its probe.
     #[error("{0}")]
     Silent(String),
     #[error("{0} is paused. Resume it: `debug pod resume {0}`")]

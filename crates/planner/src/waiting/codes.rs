@@ -10,6 +10,7 @@ impl WaitingReason {
         self.condition_code().name()
     }
 
+    /// Returns the code of the condition that reports this waiting reason.
     pub fn condition_code(&self) -> Code {
         match self {
             Self::BehindOperation { reason, .. } => reason.condition_code(),

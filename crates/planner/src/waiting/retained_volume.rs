@@ -122,13 +122,13 @@ impl RetainedVolume {
             }
             RetainedState::Redundant { has_successor } => {
                 let release = Action::plan(PlanCommand::Resume, PlanName::Decommission);
-                let who = if *has_successor {
+                let subject = if *has_successor {
                     "its former member "
                 } else {
                     ""
                 };
                 format!(
-                    "{who}left the cluster. Its volume on {host} is kept until you run {release}"
+                    "{subject}left the cluster. Its volume on {host} is kept until you run {release}"
                 )
             }
         };
@@ -199,12 +199,12 @@ impl fmt::Display for SaveResult {
             return f.write_str("is empty");
         };
         let describe = |backup: &VolumeBackup| {
-            let limit = if backup.is_database_only {
+            let qualifier = if backup.is_database_only {
                 " (its database alone)"
             } else {
                 ""
             };
-            format!("backup {}{limit}", backup.id)
+            format!("backup {}{qualifier}", backup.id)
         };
         let backups: Vec<String> = backups.iter().map(describe).collect();
         write!(f, "is saved as {}", backups.join(" and "))

@@ -44,9 +44,9 @@ fn found() -> FoundService {
     found
 }
 
-/// Adds a reservation of pod `of_pod` on agent number `agent`, with a running task if `has_task` is
-/// set.
-fn add_reservation(found: &mut FoundService, of_pod: u16, agent: u16, has_task: bool) {
+/// Adds a reservation of pod `pod_index` on agent number `agent`, with a running task if `has_task`
+/// is set.
+fn add_reservation(found: &mut FoundService, pod_index: u16, agent: u16, has_task: bool) {
     let placement = pod(agent).placement().cloned().unwrap();
     if has_task {
         found.tasks.push(FoundTask {
@@ -58,18 +58,19 @@ fn add_reservation(found: &mut FoundService, of_pod: u16, agent: u16, has_task: 
             has_answered: true,
         });
     }
-    let pod = SlotName::of(of_pod);
+    let pod = SlotName::of(pod_index);
     found.reservations.push(FoundReservation {
         pod: pod.pod(),
         placement,
     });
 }
 
-/// Adds a member of pod `of_pod` on agent number `agent` to the member list in every probe answer.
-fn add_member(found: &mut FoundService, of_pod: u16, agent: u16, is_learner: bool) {
+/// Adds a member of pod `pod_index` on agent number `agent` to the member list in every probe
+/// answer.
+fn add_member(found: &mut FoundService, pod_index: u16, agent: u16, is_learner: bool) {
     let member = MemberSeen {
         member_id: member_id(agent),
-        name: SlotName::of(of_pod).task_name(),
+        name: SlotName::of(pod_index).task_name(),
         peer_urls: vec![format!("http://10.0.0.{agent}:2380")],
         is_learner,
     };
@@ -103,22 +104,22 @@ fn check(change: impl FnOnce(&mut FoundService), expected: &str) {
 
 fn describe_state(state: &PersistedState) -> String {
     let mut text = String::new();
-    for (index, pod) in state.slots().iter() {
-        let what = match pod.membership() {
+    for (name, slot) in state.slots().iter() {
+        let role = match slot.membership() {
             Membership::Voter(_) => "voter",
             Membership::Learner(_) => "learner",
             Membership::Lost { .. } => "lost",
             _ => "something else",
         };
-        let id = pod.membership().member_id().unwrap();
-        let place = pod.placement();
-        let place = place.map_or("nowhere", |it| it.address.as_str());
-        let runs = if pod.launch().is_some() {
+        let id = slot.membership().member_id().unwrap();
+        let placement = slot.placement();
+        let address = placement.map_or("nowhere", |it| it.address.as_str());
+        let runs = if slot.launch().is_some() {
             "runs"
         } else {
             "is down"
         };
-        writeln!(text, "{index}: {what} {id} at {place} {runs}").unwrap();
+        writeln!(text, "{name}: {role} {id} at {address} {runs}").unwrap();
     }
     for old in state.left_volumes() {
         let (pod, address) = (old.pod(), &old.placement().address);
@@ -312,12 +313,12 @@ fn a_pod_with_more_volumes_than_slots_has_all_of_them_compared() {
 fn of_two_versions_the_newer_one_counts() {
     let mut found = found();
     found.answers[1].version = "3.6.1".into();
-    let mut ours = target(Parallel);
-    ours.program.version = Some(EtcdVersion::new(3, 6, 1));
-    assert!(adopted(&found, &ours).is_ok());
-    ours.program.version = Some(EtcdVersion::new(3, 5, 30));
+    let mut scheduler_target = target(Parallel);
+    scheduler_target.program.version = Some(EtcdVersion::new(3, 6, 1));
+    assert!(adopted(&found, &scheduler_target).is_ok());
+    scheduler_target.program.version = Some(EtcdVersion::new(3, 5, 30));
     assert!(
-        adopted(&found, &ours)
+        adopted(&found, &scheduler_target)
             .unwrap_err()
             .contains("run etcd 3.6.1")
     );
@@ -377,17 +378,17 @@ fn what_is_not_taken_over() {
 #[test]
 fn a_service_that_was_taken_over_goes_on() {
     let mut model = service(Parallel, 3);
-    let mut before = model.state.slots().clone();
-    before
+    let mut original_slots = model.state.slots().clone();
+    original_slots
         .values_mut()
         .for_each(|slot| slot.edit_notes().was_used = true);
     model.state = PersistedState::new(TargetId("t".into()));
     let state = adopted(&found(), &model.target).unwrap();
     model.apply(Event::Adopted(Box::new(state)), NOW);
-    for (index, pod) in before.iter() {
-        let now = &model.state.slots()[index];
-        assert_eq!(now.placement(), pod.placement());
-        assert_eq!(now.membership(), pod.membership());
+    for (index, pod) in original_slots.iter() {
+        let adopted_slot = &model.state.slots()[index];
+        assert_eq!(adopted_slot.placement(), pod.placement());
+        assert_eq!(adopted_slot.membership(), pod.membership());
     }
     let decision = plan(&model, &turn_at(NOW));
     let effects: Vec<&str> = decision.effects.iter().map(|it| it.name()).collect();
@@ -400,10 +401,10 @@ fn a_service_that_was_taken_over_goes_on() {
     );
     assert!(replaced.is_ok(), "{replaced:?}");
     // An adoption never overwrites a persisted state that is already in use.
-    let begun = model.state.clone();
+    let state_in_use = model.state.clone();
     let other = PersistedState::new(TargetId("t".into()));
     model.apply(Event::Adopted(Box::new(other)), NOW);
-    assert_eq!(model.state, begun);
+    assert_eq!(model.state, state_in_use);
     learns_the_volume_of_a_lost_agent(model);
 }
 
@@ -411,8 +412,8 @@ fn a_service_that_was_taken_over_goes_on() {
 #[test]
 fn members_start_again_on_their_volumes() {
     let mut model = service(Parallel, 3);
-    let mut before = model.state.slots().clone();
-    before
+    let mut original_slots = model.state.slots().clone();
+    original_slots
         .values_mut()
         .for_each(|slot| slot.edit_notes().was_used = true);
     let mut found = found();
@@ -424,15 +425,15 @@ fn members_start_again_on_their_volumes() {
     for pod in model.state.edit_slots().values_mut() {
         let index = pod.name();
         assert_eq!(pod.membership().member_id().unwrap().0, 0);
-        *pod.edit_launch() = before[index].launch().cloned();
+        *pod.edit_launch() = original_slots[index].launch().cloned();
     }
     let pod = SlotName::of(0);
     model.observe_at(Observation::Probe(pod, Ok(answer)), NOW);
-    for (index, pod) in before.iter() {
-        let now = &model.state.slots()[index];
-        assert_eq!(now.membership(), pod.membership());
-        assert_eq!(now.placement(), pod.placement());
-        let launch = now.launch().unwrap();
+    for (index, pod) in original_slots.iter() {
+        let adopted_slot = &model.state.slots()[index];
+        assert_eq!(adopted_slot.membership(), pod.membership());
+        assert_eq!(adopted_slot.placement(), pod.placement());
+        let launch = adopted_slot.launch().unwrap();
         assert_eq!(launch.task_id, pod.launch().unwrap().task_id);
         assert_eq!(launch.member_id, pod.membership().member_id());
     }
@@ -445,36 +446,36 @@ fn members_start_again_on_their_volumes() {
 /// Checks that the scheduler learns a volume's ID from a later offer. Mesos reports nothing about a
 /// volume while its agent is unreachable.
 fn learns_the_volume_of_a_lost_agent(mut model: Model) {
-    let place = |model: &mut Model| {
+    let current_placement = |model: &mut Model| {
         let pod = model.state.edit_slots().get_mut(SlotName::of(2)).unwrap();
         pod.placement().cloned().unwrap()
     };
-    let known = place(&mut model);
+    let placement = current_placement(&mut model);
     let pod = model.state.edit_slots().get_mut(SlotName::of(2)).unwrap();
     pod.edit_placement().volume_id.0.clear();
-    let shown = ReservedBundle {
+    let reserved = ReservedBundle {
         pod: Some(SlotName::of(2)),
         framework_id: None,
         resources: Bundle::default(),
-        volumes: [(known.volume_id.clone(), known.needs.volume)].into(),
+        volumes: [(placement.volume_id.clone(), placement.needs.volume)].into(),
     };
     let offer = Offer {
         id: OfferId("o".into()),
-        agent_id: known.agent_id.clone(),
-        hostname: known.hostname.clone(),
-        address: known.address.clone(),
-        attributes: known.attributes.clone(),
+        agent_id: placement.agent_id.clone(),
+        hostname: placement.hostname.clone(),
+        address: placement.address.clone(),
+        attributes: placement.attributes.clone(),
         domain: None,
         role: "etcd-role".into(),
         unavailable_from: None,
         free: Bundle::default(),
         base: Vec::new(),
         disks: Vec::new(),
-        reserved: [(known.reservation_id.clone(), shown)].into(),
+        reserved: [(placement.reservation_id.clone(), reserved)].into(),
         received: NOW,
     };
     model.apply(Event::Offers(vec![offer]), NOW);
-    assert_eq!(place(&mut model), known);
+    assert_eq!(current_placement(&mut model), placement);
 }
 
 /// `service.new_cluster` releases the leftover reservations that operators were shown. So the
@@ -484,16 +485,16 @@ fn learns_the_volume_of_a_lost_agent(mut model: Model) {
 fn what_is_left_is_listed_before_it_is_told() {
     let (id, target) = (TargetId("one".into()), target(Parallel));
     let mut model = Model::new(id.clone(), target, PersistedState::new(id));
-    let why = || {
+    let not_adopted_event = || {
         Event::NotAdopted(NotAdopted::VolumesMissing {
             volumes: "etcd-1, etcd-2".into(),
             running: None,
         })
     };
-    model.apply(why(), NOW);
+    model.apply(not_adopted_event(), NOW);
     assert_eq!(model.observed.not_adopted, None);
     model.apply(Event::Agents(vec![facts(0)]), NOW);
-    model.apply(why(), NOW);
+    model.apply(not_adopted_event(), NOW);
     assert!(model.observed.not_adopted.is_some());
     let left = pod(0).placement().cloned().unwrap().reservation_id;
     assert_eq!(model.state.shown_as_left(), &BTreeSet::from([left]));

@@ -91,11 +91,11 @@ fn the_skew_check_and_stored_times_follow_the_calendar() {
 #[test]
 fn times_from_the_future_are_clamped_at_load_and_keep_their_order() {
     let mut service = Service::healthy(3);
-    let (now, ahead) = (service.now, service.now.plus(DAY));
+    let (now, future_time) = (service.now, service.now.plus(DAY));
     let agent = AgentId("spare".into());
     let avoided = AvoidedAgent {
         failures: 1,
-        until: ahead,
+        until: future_time,
         why: "its learner did not start".into(),
     };
     service
@@ -103,15 +103,17 @@ fn times_from_the_future_are_clamped_at_load_and_keep_their_order() {
         .state
         .edit_avoided()
         .insert(agent.clone(), avoided);
-    service.slot(ONE).edit_launch().as_mut().unwrap().issued = ahead;
+    service.slot(ONE).edit_launch().as_mut().unwrap().issued = future_time;
     *service.model.state.edit_rolling_restart() = Some(RollingRestart {
-        since: ahead.plus(DAY),
+        since: future_time.plus(DAY),
         by: "alice".into(),
         is_complete: false,
     });
     restart(&mut service, now);
     let state = &service.model.state;
     assert!(state.avoided()[&agent].until <= now.plus(Duration::from_secs(300)));
-    let asked = state.rolling_restart().unwrap().since;
-    assert!(state.slots()[ONE].launch().unwrap().issued < asked && asked < now);
+    let requested_at = state.rolling_restart().unwrap().since;
+    assert!(
+        state.slots()[ONE].launch().unwrap().issued < requested_at && requested_at < now
+    );
 }

@@ -179,8 +179,12 @@ fn only_offers_over_some_time_show_that_an_agent_has_forgotten_a_reservation() {
             .edit_volume(&id)
             .edit_fault()
             .replace(VolumeFault::Missing);
-        let said = format!("{:?}", conditions(&mut run));
-        assert_eq!(said.contains("no longer knows"), seconds == 10, "{said}");
+        let status_text = format!("{:?}", conditions(&mut run));
+        assert_eq!(
+            status_text.contains("no longer knows"),
+            seconds == 10,
+            "{status_text}"
+        );
     }
 }
 
@@ -193,12 +197,18 @@ fn no_disk_is_to_be_mounted_during_a_restore() {
         .edit_volume(&ReservationId("r-1".into()))
         .edit_fault()
         .replace(VolumeFault::Missing);
-    let said = format!("{:?}", conditions(&mut run));
-    assert!(said.to_lowercase().contains("mount"), "{said}");
+    let status_text = format!("{:?}", conditions(&mut run));
+    assert!(
+        status_text.to_lowercase().contains("mount"),
+        "{status_text}"
+    );
     run.wait(1);
     run.model.apply(restoring::asked("latest"), run.now);
-    let said = format!("{:?}", conditions(&mut run));
-    assert!(said.contains("The restore gives etcd-1 new data"), "{said}");
+    let status_text = format!("{:?}", conditions(&mut run));
+    assert!(
+        status_text.contains("The restore gives etcd-1 new data"),
+        "{status_text}"
+    );
 }
 
 #[test]
@@ -214,9 +224,9 @@ fn a_restore_from_an_unreadable_store_is_advised_only_after_its_repair() {
     }
     let newest = StoredBackups::Unreadable("timeout".into());
     run.model.observe_at(Observation::Backups(newest), run.now);
-    let said = format!("{:?}", conditions(&mut run));
+    let status_text = format!("{:?}", conditions(&mut run));
     let advice = "cannot be read: timeout. Repair that, then run `restore latest`";
-    assert!(said.contains(advice), "{said}");
+    assert!(status_text.contains(advice), "{status_text}");
 }
 
 fn report_phase(run: &mut Run, pod: SlotName, phase: Phase) {

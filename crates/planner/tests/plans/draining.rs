@@ -18,7 +18,7 @@ fn actions_after(seconds: u64, model: &mut Model) -> String {
     model.observed.probes_mut().for_each(|probe| probe.at = now);
     let decision = plan(model, &turn_at(now));
     let effects = model.absorb(decision, now).into_iter();
-    let acts: Vec<String> = effects
+    let actions: Vec<String> = effects
         .filter_map(|(_, effect)| match effect {
             Effect::Drain { pod, .. } => Some(format!("drain {pod}")),
             Effect::EndDrain { pod, .. } => Some(format!("end the drain of {pod}")),
@@ -26,7 +26,7 @@ fn actions_after(seconds: u64, model: &mut Model) -> String {
             _ => None,
         })
         .collect();
-    acts.join(", ")
+    actions.join(", ")
 }
 
 /// Returns a model with an update in progress. The first member to restart, etcd-1, is being

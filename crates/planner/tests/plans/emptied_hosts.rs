@@ -32,20 +32,20 @@ fn host(agent: u16) -> Hostname {
 /// Returns three healthy members on six agents. Nothing is reserved on the last three agents.
 fn on_six_agents() -> Run {
     let mut run = Run::new(|_| {});
-    let known = (0..6).map(|agent| match agent {
+    let agents = (0..6).map(|agent| match agent {
         0..3 => facts(agent),
         _ => without_reservations(agent),
     });
-    run.model.apply(Event::Agents(known.collect()), run.now);
+    run.model.apply(Event::Agents(agents.collect()), run.now);
     run
 }
 
 /// Returns the facts of an agent with only unreserved resources, which the master lists too.
 fn without_reservations(agent: u16) -> AgentFacts {
     let mut facts = facts(agent);
-    let (mut of, ports) = facts.reservations.pop_first().unwrap();
-    (of.service, of.id) = (None, None);
-    facts.reservations.insert(of, ports);
+    let (mut owner, ports) = facts.reservations.pop_first().unwrap();
+    (owner.service, owner.id) = (None, None);
+    facts.reservations.insert(owner, ports);
     facts
 }
 
@@ -138,7 +138,7 @@ fn whether_a_host_may_be_deleted() {
         pod: ZERO,
         why: why(),
     };
-    let stays = |run: &mut Run| {
+    let give_up_replacement = |run: &mut Run| {
         *run.model
             .state
             .edit_slots()
@@ -146,18 +146,19 @@ fn whether_a_host_may_be_deleted() {
             .unwrap()
             .edit_replacement() = Replacement::GivenUp(why());
     };
-    check(0, stays, Err(not_moved));
+    check(0, give_up_replacement, Err(not_moved));
 
     // The member has left the host, but its volume is still there.
-    let keep = |old| move |run: &mut Run| run.model.state.edit_left_volumes().push(old);
+    let add_left_volume =
+        |old| move |run: &mut Run| run.model.state.edit_left_volumes().push(old);
     check(
         4,
-        keep(former_volume(4, ONE)),
+        add_left_volume(former_volume(4, ONE)),
         Err(HostNeeded::HasOldVolume(ONE)),
     );
     check(
         4,
-        keep(former_volume(4, ONE).for_operator()),
+        add_left_volume(former_volume(4, ONE).for_operator()),
         Err(HostNeeded::HasKeptVolume(ONE)),
     );
 }
@@ -194,13 +195,13 @@ fn silence_does_not_prove_that_a_host_is_empty() {
     let silence = |run: &mut Run| run.model.update_seen(TWO, |it| it.set_probe(None));
     let why = Cause::NotHealthy(TWO);
     check(silence, HostNeeded::OthersNotHealthy(why));
-    let young = |run: &mut Run| {
+    let barely_healthy = |run: &mut Run| {
         let since = Timestamp(run.now.0 - 9_000);
         run.model
             .update_seen(TWO, |it| it.set_healthy_since(Some(since)));
     };
     let why = Cause::Unproved(TWO);
-    check(young, HostNeeded::OthersNotHealthy(why));
+    check(barely_healthy, HostNeeded::OthersNotHealthy(why));
 }
 
 /// Returns a service in which etcd-2 is being replaced, and both its new and its old member are
@@ -244,16 +245,16 @@ fn record_timeout(run: &mut Run, pod: SlotName) {
 }
 
 /// Returns after how many seconds the old member is removed, or `None` if it is not removed within
-/// two minutes. For each second, `is_good` returns whether the new member's answer is linearizable,
-/// or `None` for no answer.
-fn removed_after(is_good: impl Fn(u64) -> Option<bool>) -> Option<u64> {
+/// two minutes. For each second, `is_linearizable` returns whether the new member's answer is
+/// linearizable, or `None` for no answer.
+fn removed_after(is_linearizable: impl Fn(u64) -> Option<bool>) -> Option<u64> {
     let mut run = with_new_voter();
     (0..120).find(|second| {
         for (pod, member) in [(ZERO, 0), (ONE, 1), (TWO.leaving(), 2)] {
             record_answer(&mut run, pod, member, true);
         }
-        match is_good(*second) {
-            Some(is_good) => record_answer(&mut run, TWO, 3, is_good),
+        match is_linearizable(*second) {
+            Some(is_linearizable) => record_answer(&mut run, TWO, 3, is_linearizable),
             None => record_timeout(&mut run, TWO),
         }
         super::changes::drained(&mut run.model, TWO.leaving());
@@ -267,7 +268,7 @@ fn removed_after(is_good: impl Fn(u64) -> Option<bool>) -> Option<u64> {
 #[test]
 fn the_old_member_drains_during_the_last_seconds_in_which_its_successor_proves_itself() {
     let mut run = with_new_voter();
-    let mut acts = Vec::new();
+    let mut actions = Vec::new();
     for second in 0..=10 {
         for (pod, member) in [(ZERO, 0), (ONE, 1), (TWO.leaving(), 2), (TWO, 3)] {
             record_answer(&mut run, pod, member, true);
@@ -275,16 +276,16 @@ fn the_old_member_drains_during_the_last_seconds_in_which_its_successor_proves_i
         let decision = plan(&run.model, &turn_at(run.now));
         for (_, effect) in run.model.absorb(decision, run.now) {
             match effect {
-                etcd_planner::Effect::Drain { .. } => acts.push(("drain", second)),
+                etcd_planner::Effect::Drain { .. } => actions.push(("drain", second)),
                 etcd_planner::Effect::RemoveMember { .. } => {
-                    acts.push(("remove", second))
+                    actions.push(("remove", second))
                 }
                 _ => {}
             }
         }
         run.wait(1);
     }
-    assert_eq!(acts, [("drain", 7), ("remove", 10)]);
+    assert_eq!(actions, [("drain", 7), ("remove", 10)]);
 }
 
 /// The new member must be healthy for some time without interruption. An occasional good answer is
@@ -401,13 +402,13 @@ fn a_drained_host_gets_no_member_while_others_may_have_room() {
     let is_taken_after = |seconds: u64, drained: &[u16]| {
         let mut run = on_six_agents();
         for agent in drained {
-            let left = AvoidedAgent {
+            let avoided = AvoidedAgent {
                 failures: 0,
                 until: run.now,
                 why: "an operator drains its agent".into(),
             };
             let agent = AgentId(format!("agent-{agent}"));
-            run.model.state.edit_avoided().insert(agent, left);
+            run.model.state.edit_avoided().insert(agent, avoided);
         }
         drain(&mut run, 1);
         run.wait(seconds);
@@ -434,14 +435,17 @@ fn a_move_warns_before_it_retires_the_last_address_that_clients_had() {
     let mut warned = Vec::new();
     for step in 0..6 {
         let pod = SlotName::of(step % 3);
-        let place = model.state.slots()[pod].placement().cloned().unwrap();
+        let placement = model.state.slots()[pod].placement().cloned().unwrap();
         let drain = Command::DrainAgent {
-            host: place.hostname,
+            host: placement.hostname,
         };
-        let (event, said) = drain.validate(&model, "alice".into()).unwrap();
-        let said = said.unwrap();
-        assert!(said.contains(&format!("{}:2379", place.address)), "{said}");
-        warned.push(said.contains("WARNING"));
+        let (event, remarks) = drain.validate(&model, "alice".into()).unwrap();
+        let remarks = remarks.unwrap();
+        assert!(
+            remarks.contains(&format!("{}:2379", placement.address)),
+            "{remarks}"
+        );
+        warned.push(remarks.contains("WARNING"));
         model.apply(event, NOW);
         let slot = model.state.edit_slots().get_mut(pod).unwrap();
         *slot.edit_replacement() = Default::default();

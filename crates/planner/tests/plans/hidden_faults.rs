@@ -84,7 +84,7 @@ fn a_voter_that_was_added_by_hand_counts_as_up_once_all_are_connected() {
 
 #[test]
 fn a_learner_is_promoted_by_its_own_index() {
-    for (behind, is_promoted) in [(1_000_000, false), (10, true)] {
+    for (lag, is_promoted) in [(1_000_000, false), (10, true)] {
         let mut run = Run::new(|_| {});
         let slot = run
             .model
@@ -100,7 +100,7 @@ fn a_learner_is_promoted_by_its_own_index() {
                 (true, answer.member_id == member_id(2));
             answer.raft_index = 1 << 40;
             answer.raft_applied_index =
-                answer.raft_index - behind * u64::from(answer.is_learner);
+                answer.raft_index - lag * u64::from(answer.is_learner);
         }
         assert_eq!(
             run.decide_and_absorb()
@@ -147,14 +147,14 @@ fn an_uninstall_leaves_an_unwritable_volume() {
         .by("alice"),
         run.now,
     );
-    let left = run
+    let left_behind = run
         .decide_and_absorb()
         .state
         .uninstall()
         .unwrap()
         .left_behind
         .clone();
-    assert_eq!(Vec::from_iter(left), [Hostname("10.0.0.1".into())]);
+    assert_eq!(Vec::from_iter(left_behind), [Hostname("10.0.0.1".into())]);
 }
 
 #[test]

@@ -37,6 +37,7 @@ pub(super) struct Host {
     /// cluster with a higher ID ran later, unless `started_ms` is overridden.
     pub(super) cluster: u64,
     pub(super) started_ms: u64,
+    /// How many members the cluster had when etcd last started on the volume.
     pub(super) members: usize,
     /// The highest pod index in the member list that is stored on the volume.
     pub(super) last_pod: u16,
@@ -92,6 +93,7 @@ impl Host {
         })
     }
 
+    /// Returns what an adoption learns about the data on this host's volume.
     fn holds(self) -> Holds {
         Holds {
             cluster_id: ClusterId(self.cluster),
@@ -115,6 +117,8 @@ impl Host {
     }
 }
 
+/// The planner's model together with simulated hosts, whose agents and executors react to its
+/// effects.
 pub(super) struct Hosts {
     pub(super) run: Run,
     /// The hosts, keyed by agent number.
@@ -144,8 +148,9 @@ impl Hosts {
     /// Returns the situation 90 s after a scheduler without persisted state has adopted these
     /// hosts, which is enough time to read their volumes.
     pub(super) fn adopted(hosts: &[Host]) -> Self {
-        let numbered = || (0..).zip(hosts.iter().copied());
-        let known = || numbered().filter(|(_, host)| host.is_up || host.has_task);
+        let numbered_hosts = || (0..).zip(hosts.iter().copied());
+        let listed_hosts =
+            || numbered_hosts().filter(|(_, host)| host.is_up || host.has_task);
         let task = |(agent, host): (u16, Host)| FoundTask {
             reservation_id: host.found_reservation(agent).placement.reservation_id,
             task_id: old_task(agent),
@@ -158,18 +163,21 @@ impl Hosts {
             framework_id: FrameworkId("f".into()),
             framework_user: "root".into(),
             reserved_as: None,
-            reservations: known()
+            reservations: listed_hosts()
                 .map(|(agent, host)| host.found_reservation(agent))
                 .collect(),
-            tasks: known().filter(|(_, host)| !host.is_up).map(task).collect(),
+            tasks: listed_hosts()
+                .filter(|(_, host)| !host.is_up)
+                .map(task)
+                .collect(),
             answers: Vec::new(),
         };
         let mut run = Run::new(|_| {});
         let target = (&run.model.target_id, &run.model.target);
         run.model.state = adopt_remaining(&found, target, run.now).unwrap();
         run.model.observed.slots.clear();
-        let mut adopted = Hosts::beside(run, numbered().collect());
-        let labelled = known().filter(|(_, host)| !host.is_up && host.has_label);
+        let mut adopted = Hosts::beside(run, numbered_hosts().collect());
+        let labelled = listed_hosts().filter(|(_, host)| !host.is_up && host.has_label);
         let labelled = labelled.map(|(agent, host)| {
             let (pod, cluster) = (SlotName::of(host.pod), ClusterId(host.cluster));
             let mut task = LabelledTask::new(&task((agent, host)), pod, cluster);
@@ -325,11 +333,11 @@ impl Hosts {
 
     fn decide(&mut self) {
         let decision = self.run.decide_without_absorbing();
-        let (waiting, outage) =
+        let (waiting, service_waiting) =
             (decision.waiting.clone(), decision.service_waiting.clone());
         let effects = self.run.model.absorb(decision, self.run.now);
         let model = &self.run.model;
-        self.conditions = conditions_with(model, &waiting, outage.as_ref());
+        self.conditions = conditions_with(model, &waiting, service_waiting.as_ref());
         for (id, effect) in effects {
             if effect.awaits_result() {
                 self.apply(Event::EffectDone {

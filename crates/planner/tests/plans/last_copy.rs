@@ -110,9 +110,9 @@ fn it_stays_if_the_voters_have_lost_their_data_and_is_reseeded_from() {
     assert!(hosts.destroyed.is_empty());
     assert_eq!(advised(&hosts), [Action::Reseed { pod: Pod(POD) }]);
     let rows = etcd_planner::status::volumes::rows(&hosts.run.model).into_iter();
-    let shown = rows.flat_map(|row| row.copies).map(|copy| copy.custody);
+    let custodies = rows.flat_map(|row| row.copies).map(|copy| copy.custody);
     assert!(
-        shown.eq([Some(Custody::Unsaved)]),
+        custodies.eq([Some(Custody::Unsaved)]),
         "the members have no data to supersede it"
     );
 
@@ -144,14 +144,14 @@ fn a_restore_that_has_stopped_the_cluster_names_the_release_and_that_saves_the_v
     for slot in state.edit_slots().values_mut() {
         (*slot.edit_membership(), *slot.edit_launch()) = (Membership::Absent, None);
     }
-    let from = RestoreSource::Backup {
+    let source = RestoreSource::Backup {
         id: "1".into(),
         path: "/v1/artifacts/1/snapshot".into(),
         newer_revisions: 0,
         bytes: 1,
     };
     let restore = Restore {
-        stage: RestoreStage::Restoring(from),
+        stage: RestoreStage::Restoring(source),
         ..super::founding::restore()
     };
     *state.edit_cluster() = Cluster::switching(restore, None);

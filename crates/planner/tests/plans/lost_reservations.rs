@@ -10,13 +10,13 @@ use super::*;
 /// first, so the task's resources are offered before the scheduler learns that it has ended.
 #[test]
 fn a_task_that_has_ended_keeps_its_reservation() {
-    let of_task = Bundle {
+    let task_resources = Bundle {
         disk: Megabytes(0),
         ..whole(&needs())
     };
     let mut run = Run::new(|_| {});
     run.wait(1);
-    run.offers(1, Bundle::default(), of_task.clone(), false);
+    run.offers(1, Bundle::default(), task_resources.clone(), false);
     run.turn(1, "");
 
     let mut run = Run::new(|_| {});
@@ -36,7 +36,7 @@ fn a_task_that_has_ended_keeps_its_reservation() {
     run.wait(1);
     let without_ports = Bundle {
         ports: Vec::new(),
-        ..of_task
+        ..task_resources
     };
     run.offers(1, Bundle::default(), without_ports, false);
     run.turn(1, "");
@@ -45,21 +45,21 @@ fn a_task_that_has_ended_keeps_its_reservation() {
 /// Somebody has unreserved all of the pod's resources except the volume.
 #[test]
 fn what_a_place_has_lost_is_reserved_again() {
-    let waits =
+    let waiting_text =
         "etcd-1: waiting for agent 10.0.0.1 to offer the pod's reserved resources";
     let mut run = Run::new(|_| {});
     run.ends(1);
     run.wait(2);
     let offer = |run: &mut Run| run.offers(1, whole(&needs()), bundle(32), true);
     offer(&mut run);
-    run.turn(1, waits);
+    run.turn(1, waiting_text);
     run.wait(10);
     offer(&mut run);
     run.turn(
         1,
         &format!(
             "accept agent-1 for etcd-1: reserve 1.1 cpus, 1024 MB of memory, 256 MB of disk, port \
-             2379, port 2380 more\n{waits}"
+             2379, port 2380 more\n{waiting_text}"
         ),
     );
     run.wait(1);

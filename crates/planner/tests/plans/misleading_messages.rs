@@ -35,15 +35,18 @@ fn a_member_that_ran_before_is_not_starting() {
         model.update_seen(TWO, |it| it.set_probe(Some(probe)));
         reason(&model)
     };
-    let dead = probe(Err("no route to host".into()));
+    let unreachable_reason = probe(Err("no route to host".into()));
     let why = "etcd is not healthy: no route to host";
-    assert_eq!(dead, why);
-    let alone = probe(Ok(MemberAnswer {
+    assert_eq!(unreachable_reason, why);
+    let leaderless_reason = probe(Ok(MemberAnswer {
         leader: None,
         linearizable: false,
         ..answer(TWO)
     }));
-    assert_eq!(alone, "etcd is not healthy: the member has no leader");
+    assert_eq!(
+        leaderless_reason,
+        "etcd is not healthy: the member has no leader"
+    );
 }
 
 /// The status `Unreachable` belongs to the pod's previous task, so it says nothing about the new

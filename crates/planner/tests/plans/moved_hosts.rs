@@ -97,14 +97,14 @@ fn an_agent_with_a_new_id_is_found_without_offers() {
 /// about their tasks meanwhile.
 #[test]
 fn a_new_master_that_is_silent_about_a_task_is_asked_for_offers() {
-    let wants_offers = |asked: u32, is_silent: bool| {
+    let wants_offers = |reconcile_attempts: u32, is_silent: bool| {
         let mut model = service(Parallel, 3);
         changes::settle(&mut model);
         if is_silent {
             model.update_seen(SlotName::of(1), |it| it.task = None);
         }
         if let MesosLink::Connected(session) = &mut model.observed.mesos {
-            session.reconciled = Some((NOW, asked));
+            session.reconciled = Some((NOW, reconcile_attempts));
         }
         let decision = plan(&model, &turn_at(NOW));
         decision.effects.contains(&Effect::Revive)
@@ -121,7 +121,7 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
     let mut model = service(Parallel, 3);
     model.apply(Event::Agents((0..3).map(moved).collect()), NOW);
     for pod in 0..3 {
-        let index = SlotName::of(pod);
+        let name = SlotName::of(pod);
         let seen = TaskSeen {
             task_id: TaskId(format!("task-{pod}")),
             epoch: 1,
@@ -130,16 +130,16 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
             words: String::new(),
             report: None,
         };
-        model.update_seen(index, |it| it.task = Some(seen));
+        model.update_seen(name, |it| it.task = Some(seen));
         let answer = MemberAnswer {
             leader: None,
             linearizable: false,
-            ..answer(index)
+            ..answer(name)
         };
-        model.observe_at(Observation::Probe(index, Ok(answer)), NOW);
+        model.observe_at(Observation::Probe(name, Ok(answer)), NOW);
         let report = RoomReport {
             format: FORMAT,
-            pod: index,
+            pod: name,
             generation: PodGeneration::default(),
             volume_free_bytes: 1 << 30,
             snapshot_bytes: None,
@@ -159,9 +159,9 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
         model.apply(Event::RoomTold(report), NOW);
     }
     let decision = plan(&model, &turn_at(NOW));
-    let said = service_text(&model, &decision).unwrap();
+    let status_text = service_text(&model, &decision).unwrap();
     assert_eq!(
-        said,
+        status_text,
         "no quorum: the hosts have other addresses than before, so the members do not find each \
          other. Re-bootstrap from the remaining data: `reseed etcd-1`"
     );
@@ -175,8 +175,9 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
         ranked,
         [(SlotName::of(1), Some(12)), (SlotName::of(0), Some(11))]
     );
-    let judge = |model: &Model| restore::validate_reseed(model, SlotName::of(1), &[]);
-    assert_eq!(judge(&model), Ok(()));
+    let validate_reseed =
+        |model: &Model| restore::validate_reseed(model, SlotName::of(1), &[]);
+    assert_eq!(validate_reseed(&model), Ok(()));
 
     // If the volume of etcd-1 fails during the reseed, `plan stop restore` continues with another
     // member's data.
@@ -196,7 +197,7 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
     // If one member keeps its old address, the members find each other through it, so no reseed is
     // needed.
     model.apply(Event::Agents(vec![moved(0), moved(1), unmoved(2)]), NOW);
-    assert_eq!(judge(&model), Err(RestoreRefusal::MostRun));
+    assert_eq!(validate_reseed(&model), Err(RestoreRefusal::MostRun));
     assert_eq!(plan(&model, &turn_at(NOW)).service_waiting, None);
 }
 
@@ -233,7 +234,7 @@ fn a_lost_zone_is_named_with_the_option_that_holds_its_pod() {
             zone: format!("z{number}"),
         })
     };
-    let said = |rule: &str, zones: &[u16]| {
+    let notes_for = |rule: &str, zones: &[u16]| {
         let mut model = service(Parallel, 3);
         model.target.placement = rule.parse().unwrap();
         for slot in model.state.edit_slots().values_mut() {
@@ -241,23 +242,24 @@ fn a_lost_zone_is_named_with_the_option_that_holds_its_pod() {
         }
         fail(&mut model, 2);
         let agents = [0, 1, 3].into_iter().zip(zones);
-        let agents = agents.map(|(agent, of)| AgentFacts {
-            domain: zone(*of),
+        let agents = agents.map(|(agent, zone_number)| AgentFacts {
+            domain: zone(*zone_number),
             ..facts(agent)
         });
         model.apply(Event::Agents(agents.collect()), NOW);
         notes(&model).concat()
     };
-    assert_eq!(said("@zone:UNIQUE", &[0, 1, 2]), "");
+    assert_eq!(notes_for("@zone:UNIQUE", &[0, 1, 2]), "");
     assert_eq!(
-        said("@zone:UNIQUE", &[0, 1, 1]),
+        notes_for("@zone:UNIQUE", &[0, 1, 1]),
         "Zone z2 is lost: Mesos lists no agent there. node.placement_constraint \
          [[\"@zone\", \"UNIQUE\"]] allows \
          etcd-2 on no other agent. Bring back the zone, add an agent, or change that option"
     );
-    let free = said("hostname:UNIQUE", &[0, 1, 1]);
+    let unconstrained = notes_for("hostname:UNIQUE", &[0, 1, 1]);
     assert!(
-        free.contains("service.replace_after") && free.contains("`pod replace etcd-2`"),
-        "{free}"
+        unconstrained.contains("service.replace_after")
+            && unconstrained.contains("`pod replace etcd-2`"),
+        "{unconstrained}"
     );
 }

@@ -59,12 +59,12 @@ fn list(run: &mut Run, list: TaskList) {
     run.model.observe(Observation::Tasks(list), now, now);
 }
 
-/// Returns a service whose members in the persisted state all respond with `recorded`, and for
-/// which Mesos has reported a task that the state does not know.
-fn with_stray(recorded: Reply) -> Run {
+/// Returns a service whose members in the persisted state all respond with `persisted_reply`, and
+/// for which Mesos has reported a task that the state does not know.
+fn with_stray(persisted_reply: Reply) -> Run {
     let mut run = Run::new(|_| {});
     for member in 0..3 {
-        let answer = reply(member, recorded).ok_or("no answer".into());
+        let answer = reply(member, persisted_reply).ok_or("no answer".into());
         let probe = Probe { at: NOW, answer };
         run.model
             .update_seen(SlotName::of(member), |seen| seen.set_probe(Some(probe)));
@@ -75,8 +75,8 @@ fn with_stray(recorded: Reply) -> Run {
 }
 
 /// Returns the master's task list with only the unknown task. The task runs `member` on the volume
-/// of `agent`, and its etcd responds with `own`.
-fn task(member: u16, agent: u16, own: Reply) -> TaskList {
+/// of `agent`, and its etcd responds with `stray_reply`.
+fn task(member: u16, agent: u16, stray_reply: Reply) -> TaskList {
     let found = FoundTask {
         reservation_id: pod(agent).placement().cloned().unwrap().reservation_id,
         task_id: stray(),
@@ -86,13 +86,14 @@ fn task(member: u16, agent: u16, own: Reply) -> TaskList {
         has_answered: true,
     };
     let mut task = LabelledTask::new(&found, SlotName::of(member), ClusterId(1));
-    task.answer = reply(member, own);
+    task.answer = reply(member, stray_reply);
     TaskList::Listed(vec![task])
 }
 
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
     Killed,
+    /// The scheduler changes no member, because its state may be outdated.
     Held,
     Neither,
 }
@@ -116,7 +117,7 @@ fn verdict(run: &Run) -> Verdict {
 fn a_task_of_a_member_that_the_state_has_never_had_holds_the_scheduler() {
     // Each row has the reply of the members in the persisted state; the unknown task's member,
     // volume and reply; and the expected outcome.
-    for (recorded, (member, agent, own), expected) in [
+    for (persisted_reply, (member, agent, stray_reply), expected) in [
         (Lists(true, 4), (NEWER, NEWER, Lists(true, 4)), Held),
         (Lists(true, 4), (NEWER, NEWER, Silent), Held),
         (Lists(false, 4), (NEWER, NEWER, Silent), Held),
@@ -133,10 +134,14 @@ fn a_task_of_a_member_that_the_state_has_never_had_holds_the_scheduler() {
         (Lists(true, 4), (1, 1, Lists(true, 4)), Killed),
         (Silent, (1, 1, Silent), Killed),
     ] {
-        let mut run = with_stray(recorded);
+        let mut run = with_stray(persisted_reply);
         assert_eq!(verdict(&run), Neither, "before the master has listed it");
-        list(&mut run, task(member, agent, own));
-        assert_eq!(verdict(&run), expected, "{recorded:?} {member} {own:?}");
+        list(&mut run, task(member, agent, stray_reply));
+        assert_eq!(
+            verdict(&run),
+            expected,
+            "{persisted_reply:?} {member} {stray_reply:?}"
+        );
     }
 }
 

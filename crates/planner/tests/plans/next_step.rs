@@ -266,8 +266,8 @@ fn each_attempt_to_defragment_the_leader_asks_for_a_transfer() {
         pod: Some(SlotName::of(0)),
         keep_revisions: None,
     };
-    let (asked, _) = defragment.validate(&service.model, "alice".into()).unwrap();
-    service.apply(asked);
+    let (event, _) = defragment.validate(&service.model, "alice".into()).unwrap();
+    service.apply(event);
     // The leadership transfer never succeeds.
     service.pass(200, |_, _| {});
     let transfers = service
@@ -280,7 +280,7 @@ fn each_attempt_to_defragment_the_leader_asks_for_a_transfer() {
 #[test]
 fn a_failed_update_quotes_the_fatal_line_of_etcd() {
     let mut service = Service::healthy(3);
-    let from = service.slot(ONE).launch_config().cloned();
+    let previous_config = service.slot(ONE).launch_config().cloned();
     service.model.target.tuning.heartbeat_interval_ms += 1;
     let (launch_config, since) = (
         service.model.target.launch_config(service.model.target.tls),
@@ -291,7 +291,7 @@ fn a_failed_update_quotes_the_fatal_line_of_etcd() {
     *slot.edit_update() = Update::Restarting(UpdateAttempt {
         since,
         generation: slot.generation(),
-        previous_config: from,
+        previous_config,
         previous_needs: None,
     });
     service.relaunch(ONE);

@@ -96,7 +96,7 @@ fn conditions(run: &mut Run) -> Vec<Condition> {
 
 #[test]
 fn only_a_task_that_may_be_later_holds_back_the_members() {
-    let own = with_stray(false)
+    let own_cluster = with_stray(false)
         .model
         .state
         .cluster()
@@ -108,7 +108,7 @@ fn only_a_task_that_may_be_later_holds_back_the_members() {
         (later(), (false, false)),
         (listed(OTHER, Timestamp(0)), (false, true)),
         // A task of the same cluster may run a member that is newer than the persisted state.
-        (listed(own, NOW), (false, false)),
+        (listed(own_cluster, NOW), (false, false)),
         // An unlisted task is a volume reader, a backup verification, or a member without a cluster
         // label.
         (TaskList::Listed(Vec::new()), (true, true)),

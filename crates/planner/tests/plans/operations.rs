@@ -497,11 +497,12 @@ fn a_preview_names_the_operation_whose_plan_is_held_up_or_skipped() {
 fn a_refusal_and_a_wait_name_the_operation_that_is_in_the_way() {
     let mut service = Service::healthy(3);
     let first = send(&mut service, Command::replace(ONE, NewPlace::Any), "alice");
-    let named = format!("In the way: operation {first} (replace etcd-1, by alice)");
+    let expected_suffix =
+        format!("In the way: operation {first} (replace etcd-1, by alice)");
     let again =
         Command::replace(ONE, NewPlace::Any).validate(&service.model, "bob".to_owned());
     let refusal = again.unwrap_err().to_string();
-    assert!(refusal.ends_with(&named), "{refusal}");
+    assert!(refusal.ends_with(&expected_suffix), "{refusal}");
 
     let two = SlotName::of(2);
     service.pass(1, |_, _| {});
@@ -510,16 +511,16 @@ fn a_refusal_and_a_wait_name_the_operation_that_is_in_the_way() {
         waiting: [(two, WaitingReason::OneAtATime { busy: ONE })].into(),
         ..SchedulerFacts::default()
     };
-    let shown = status(&service.model, &facts);
+    let report = status(&service.model, &facts);
     assert!(
-        shown.waiting[&two].to_string().ends_with(&named),
+        report.waiting[&two].to_string().ends_with(&expected_suffix),
         "{:?}",
-        shown.waiting
+        report.waiting
     );
     assert!(
-        shown
+        report
             .conditions
             .iter()
-            .any(|condition| condition.cause.ends_with(&named))
+            .any(|condition| condition.cause.ends_with(&expected_suffix))
     );
 }

@@ -117,13 +117,13 @@ fn hosts_that_return_with_empty_disks_get_one_explanation() {
 fn one_empty_disk_is_no_reason_for_a_restore() {
     let mut service = Service::healthy(3);
     let (pod, since) = (SlotName::of(1), service.now);
-    let only_this = |other, sources: &mut Sources| {
+    let one_host_off = |other, sources: &mut Sources| {
         if other == pod {
             is_off(other, sources);
         }
     };
     fail(&mut service.model, 1);
-    service.pass(35, only_this);
+    service.pass(35, one_host_off);
     let reservation = service
         .slot(pod)
         .placement()
@@ -141,8 +141,11 @@ fn one_empty_disk_is_no_reason_for_a_restore() {
         .observed
         .volumes_seen
         .insert(reservation, volume);
-    service.pass(1, only_this);
+    service.pass(1, one_host_off);
     assert!(service.faults().contains(&Code::DataMissing));
-    let said = format!("{:?}", service.conditions);
-    assert!(!said.contains("--force-new-cluster"), "{said}");
+    let status_text = format!("{:?}", service.conditions);
+    assert!(
+        !status_text.contains("--force-new-cluster"),
+        "{status_text}"
+    );
 }

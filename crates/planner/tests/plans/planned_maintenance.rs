@@ -12,13 +12,18 @@ use super::*;
 const TWO: SlotName = SlotName::of(2);
 
 /// Makes the master list `agents` agents, and runs two planner passes. The agents of the last
-/// `maintained` pods have a maintenance window that begins at `from`.
-fn schedule(run: &mut Run, agents: u16, maintained: usize, from: Option<Timestamp>) {
-    let mut known: Vec<AgentFacts> = (0..agents).map(facts).collect();
-    for agent in &mut known[3 - maintained..3] {
-        agent.unavailable_from = from;
+/// `affected_pods` pods have a maintenance window that begins at `window_start`.
+fn schedule(
+    run: &mut Run,
+    agents: u16,
+    affected_pods: usize,
+    window_start: Option<Timestamp>,
+) {
+    let mut agent_facts: Vec<AgentFacts> = (0..agents).map(facts).collect();
+    for agent in &mut agent_facts[3 - affected_pods..3] {
+        agent.unavailable_from = window_start;
     }
-    run.model.apply(Event::Agents(known), run.now);
+    run.model.apply(Event::Agents(agent_facts), run.now);
     take_turn(run);
     take_turn(run);
 }
@@ -36,16 +41,16 @@ fn paused(run: &Run) -> Vec<u16> {
 #[test]
 fn a_member_that_cannot_move_stops_for_the_window() {
     let mut run = Run::new(|_| {});
-    let from = run.now.plus(std::time::Duration::from_secs(300));
-    schedule(&mut run, 3, 1, Some(from));
+    let window_start = run.now.plus(std::time::Duration::from_secs(300));
+    schedule(&mut run, 3, 1, Some(window_start));
     assert_eq!(paused(&run), [0; 0]);
     assert!(leaves_in_time(&run));
     run.wait(240);
     take_turn(&mut run);
     assert_eq!(paused(&run), [2]);
     // Mesos does not list an agent that is off.
-    let known = (0..2).map(facts).collect();
-    run.model.apply(Event::Agents(known), run.now);
+    let agent_facts = (0..2).map(facts).collect();
+    run.model.apply(Event::Agents(agent_facts), run.now);
     take_turn(&mut run);
     assert_eq!(paused(&run), [2]);
     // An operator resumes the paused member during the maintenance window.
@@ -53,9 +58,9 @@ fn a_member_that_cannot_move_stops_for_the_window() {
         model: run.model.clone(),
         ..run
     };
-    let asked = Command::ResumePod { pod: TWO }.by("alice");
-    resumed.model.apply(asked, resumed.now);
-    schedule(&mut resumed, 3, 1, Some(from));
+    let resume = Command::ResumePod { pod: TWO }.by("alice");
+    resumed.model.apply(resume, resumed.now);
+    schedule(&mut resumed, 3, 1, Some(window_start));
     assert_eq!(paused(&resumed), [0; 0]);
     assert!(!leaves_in_time(&resumed));
     schedule(&mut run, 3, 0, None);
@@ -74,9 +79,9 @@ fn the_quorum_stays_whatever_is_planned() {
 #[test]
 fn an_old_window_stops_nobody() {
     let mut run = Run::new(|_| {});
-    let from = run.now;
+    let window_start = run.now;
     run.wait(3600);
-    schedule(&mut run, 3, 1, Some(from));
+    schedule(&mut run, 3, 1, Some(window_start));
     assert!(!leaves_in_time(&run));
     assert_eq!(paused(&run), [0; 0]);
 }
@@ -84,8 +89,8 @@ fn an_old_window_stops_nobody() {
 #[test]
 fn a_member_moves_before_the_window() {
     let mut run = Run::new(|_| {});
-    let from = run.now.plus(std::time::Duration::from_secs(300));
-    schedule(&mut run, 4, 1, Some(from));
+    let window_start = run.now.plus(std::time::Duration::from_secs(300));
+    schedule(&mut run, 4, 1, Some(window_start));
     let replace = run.model.state.slots()[TWO]
         .replacement()
         .request()
@@ -105,9 +110,9 @@ fn a_member_moves_before_the_window() {
 #[test]
 fn nothing_restarts_on_a_deactivated_agent() {
     let mut run = Run::new(|_| {});
-    let mut known: Vec<AgentFacts> = (0..3).map(facts).collect();
-    known[2].is_deactivated = true;
-    run.model.apply(Event::Agents(known), run.now);
+    let mut agent_facts: Vec<AgentFacts> = (0..3).map(facts).collect();
+    agent_facts[2].is_deactivated = true;
+    run.model.apply(Event::Agents(agent_facts), run.now);
     run.model
         .apply(Command::RestartPod { pod: TWO }.by("alice"), run.now);
     let decision = plan(&run.model, &turn_at(run.now));
@@ -121,9 +126,9 @@ fn nothing_restarts_on_a_deactivated_agent() {
 fn the_reason_names_a_drained_agent() {
     let mut run = Run::new(|_| {});
     fail(&mut run.model, 2);
-    let mut known: Vec<AgentFacts> = (0..3).map(facts).collect();
-    known[2].is_drained = true;
-    run.model.apply(Event::Agents(known), run.now);
+    let mut agent_facts: Vec<AgentFacts> = (0..3).map(facts).collect();
+    agent_facts[2].is_drained = true;
+    run.model.apply(Event::Agents(agent_facts), run.now);
     let decision = plan(&run.model, &turn_at(run.now));
     assert_eq!(decision.waiting[&TWO].code(), "agent_drained");
 }

@@ -43,11 +43,11 @@ fn attempts_slow_down_and_the_first_reason_is_shown() {
                     continue;
                 }
                 attempts.push(second);
-                for (id, words) in &refusals {
+                for (id, message) in &refusals {
                     let status = OperationStatus {
                         id: id.clone(),
                         verdict: OperationVerdict::Failed,
-                        words: (*words).into(),
+                        words: (*message).into(),
                     };
                     run.model.apply(Event::OperationStatus(status), run.now);
                 }

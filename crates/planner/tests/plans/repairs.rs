@@ -40,16 +40,16 @@ fn statuses() -> Vec<(MemberStatus, StatusSetup)> {
         since: NOW,
     };
     let unobserved = |gap| MemberStatus::Unobserved { gap, since: NOW };
-    let by =
+    let after_change =
         |change: fn(&mut Service), seconds| -> StatusSetup { (change, refused, seconds) };
-    let with = |sources: fn(&mut Sources), seconds| -> StatusSetup {
+    let with_reports = |sources: fn(&mut Sources), seconds| -> StatusSetup {
         (|_| {}, sources, seconds)
     };
     vec![
-        (MemberStatus::Serving, with(|_| {}, 6)),
+        (MemberStatus::Serving, with_reports(|_| {}, 6)),
         (
             planned(PlannedWork::Bootstrap),
-            by(
+            after_change(
                 |service| {
                     let state = &mut service.model.state;
                     *state.edit_cluster() = Cluster::bootstrapping(
@@ -61,16 +61,16 @@ fn statuses() -> Vec<(MemberStatus, StatusSetup)> {
         ),
         (
             planned(PlannedWork::Join),
-            by(|service| service.demote(ONE), 1),
+            after_change(|service| service.demote(ONE), 1),
         ),
         (
             planned(PlannedWork::Start),
-            by(|service| service.relaunch(ONE), 1),
+            after_change(|service| service.relaunch(ONE), 1),
         ),
-        (planned(PlannedWork::Stop), by(request_stop, 1)),
+        (planned(PlannedWork::Stop), after_change(request_stop, 1)),
         (
             planned(PlannedWork::Removal),
-            by(
+            after_change(
                 |service| {
                     let how = ReplaceOptions {
                         place: NewPlace::InPlace,
@@ -85,14 +85,14 @@ fn statuses() -> Vec<(MemberStatus, StatusSetup)> {
         ),
         (
             planned(PlannedWork::Pause),
-            by(
+            after_change(
                 |service| service.apply(Command::PausePod { pod: ONE }.by("alice")),
                 1,
             ),
         ),
         (
             planned(PlannedWork::Defragmentation),
-            by(
+            after_change(
                 |service| {
                     service.apply(maintenance(Some(ONE), None));
                     let round = service
@@ -113,7 +113,7 @@ fn statuses() -> Vec<(MemberStatus, StatusSetup)> {
         ),
         (
             failing(Symptom::DataLost),
-            by(
+            after_change(
                 |service| {
                     fail(&mut service.model, 1);
                     service
@@ -131,26 +131,29 @@ fn statuses() -> Vec<(MemberStatus, StatusSetup)> {
         ),
         (
             failing(Symptom::NotRunning),
-            by(|service| fail(&mut service.model, 1), 1),
+            after_change(|service| fail(&mut service.model, 1), 1),
         ),
         (
             failing(Symptom::Crashed),
-            by(|service| service.report(ONE, crashed(1)), 1),
+            after_change(|service| service.report(ONE, crashed(1)), 1),
         ),
         (
             failing(Symptom::DoesNotStart),
-            by(|service| service.relaunch(ONE), 30),
+            after_change(|service| service.relaunch(ONE), 30),
         ),
-        (failing(Symptom::DoesNotStop), by(request_stop, 50)),
+        (
+            failing(Symptom::DoesNotStop),
+            after_change(request_stop, 50),
+        ),
         (
             failing(Symptom::ReceivesNoData),
-            by(|service| service.demote(ONE), 30),
+            after_change(|service| service.demote(ONE), 30),
         ),
-        (failing(Symptom::NoAnswer), with(hangs, 11)),
-        (failing(Symptom::NoLeader), with(no_leader, 11)),
+        (failing(Symptom::NoAnswer), with_reports(hangs, 11)),
+        (failing(Symptom::NoLeader), with_reports(no_leader, 11)),
         (
             failing(Symptom::CatchingUp),
-            with(
+            with_reports(
                 |sources| {
                     let answer = answer_of(sources);
                     answer.linearizable = false;
@@ -161,26 +164,26 @@ fn statuses() -> Vec<(MemberStatus, StatusSetup)> {
         ),
         (
             failing(Symptom::AppliesNothing),
-            with(|sources| answer_of(sources).raft_applied_index = 11, 13),
+            with_reports(|sources| answer_of(sources).raft_applied_index = 11, 13),
         ),
         (
             failing(Symptom::NoReads),
-            with(|sources| answer_of(sources).linearizable = false, 11),
+            with_reports(|sources| answer_of(sources).linearizable = false, 11),
         ),
         (
             failing(Symptom::Corrupt),
-            with(
+            with_reports(
                 |sources| answer_of(sources).errors.push("CORRUPT".into()),
                 1,
             ),
         ),
         (
             failing(Symptom::WrongIdentity),
-            with(|sources| answer_of(sources).member_id = member_id(7), 1),
+            with_reports(|sources| answer_of(sources).member_id = member_id(7), 1),
         ),
         (
             failing(Symptom::Recovering(PlannedWork::Start)),
-            by(
+            after_change(
                 |service| {
                     service.pass(11, only(ONE, refused));
                     service.relaunch(ONE);
@@ -192,19 +195,19 @@ fn statuses() -> Vec<(MemberStatus, StatusSetup)> {
             unobserved(Gap::NotProbedYet),
             (|_| {}, |sources| sources.answer = None, 0),
         ),
-        (unobserved(Gap::MissedProbe), with(refused, 1)),
-        (unobserved(Gap::Election), with(no_leader, 1)),
-        (unobserved(Gap::NoAnswer), with(is_cut_off, 11)),
+        (unobserved(Gap::MissedProbe), with_reports(refused, 1)),
+        (unobserved(Gap::Election), with_reports(no_leader, 1)),
+        (unobserved(Gap::NoAnswer), with_reports(is_cut_off, 11)),
         (
             unobserved(Gap::NoAnswer),
-            by(
+            after_change(
                 |service| service.model.update_seen(ONE, |seen| seen.task = None),
                 11,
             ),
         ),
         (
             unobserved(Gap::AgentUnreachable),
-            by(
+            after_change(
                 |service| {
                     service.model.update_seen(ONE, |seen| {
                         seen.task.as_mut().unwrap().state = TaskState::Unreachable
@@ -272,22 +275,22 @@ fn run_command(service: &mut Service, command: Command) -> Result<(), String> {
 /// table. If `has_quorum` is false, `etcd-2` hangs as well.
 fn outcome(
     status: MemberStatus,
-    cause: StatusSetup,
+    setup: StatusSetup,
     command: Command,
     has_quorum: bool,
     agents: u16,
 ) -> String {
-    let mut service = service_in(status, cause, agents);
-    let world = |pod: SlotName, sources: &mut Sources| match pod.pod().0 {
-        1 => cause.1(sources),
+    let mut service = service_in(status, setup, agents);
+    let fault = |pod: SlotName, sources: &mut Sources| match pod.pod().0 {
+        1 => setup.1(sources),
         2 if !has_quorum => hangs(sources),
         _ if !has_quorum && !status.is_serving() => no_leader(sources),
         _ => {}
     };
     if !has_quorum {
-        service.pass(10, world);
+        service.pass(10, fault);
     }
-    let goal = if matches!(command, Command::RestartPod { .. }) {
+    let expected_effect = if matches!(command, Command::RestartPod { .. }) {
         "kill"
     } else {
         "remove-member"
@@ -299,13 +302,13 @@ fn outcome(
         assert!(has_remedy, "{status:?}: {refusal}");
         return "refused".into();
     }
-    if goal == "kill" && service.slot(ONE).running().is_none() {
+    if expected_effect == "kill" && service.slot(ONE).running().is_none() {
         return "launches".into();
     }
     service.effects.clear();
     for _ in 0..200 {
-        service.pass(1, world);
-        if service.count(goal) > 0 {
+        service.pass(1, fault);
+        if service.count(expected_effect) > 0 {
             return "proceeds".into();
         }
     }
@@ -327,7 +330,7 @@ fn each_command_proceeds_or_has_a_remedy_in_each_status() {
         },
     ];
     let mut table = "Restart, then replace. Each with a quorum and without, and then with a spare agent and without.\n".to_owned();
-    for (status, cause) in statuses() {
+    for (status, setup) in statuses() {
         let name = format!("{status:?}").replace(&format!(", since: {NOW:?}"), "");
         let mut row = format!("{name:44}");
         for command in &commands {
@@ -335,7 +338,7 @@ fn each_command_proceeds_or_has_a_remedy_in_each_status() {
                 write!(
                     row,
                     " {:9}",
-                    outcome(status, cause, command.clone(), has_quorum, agents)
+                    outcome(status, setup, command.clone(), has_quorum, agents)
                 )
                 .unwrap();
             }
@@ -441,7 +444,7 @@ fn a_crashing_member_is_not_stopped_for_a_removal_that_has_no_quorum() {
 
 #[test]
 fn a_failing_member_that_does_not_stop_is_removed() {
-    for (place, was_restarted, moves) in [
+    for (location, was_restarted, moves) in [
         (NewPlace::Elsewhere, false, true),
         (NewPlace::Elsewhere, true, true),
         (NewPlace::InPlace, false, false),
@@ -454,12 +457,12 @@ fn a_failing_member_that_does_not_stop_is_removed() {
             service.pass(2, hangs());
         }
         let how = ReplaceOptions {
-            place,
+            place: location,
             ..ReplaceOptions::default()
         };
         service.apply(Command::ReplacePod { pod: ONE, how }.by("alice"));
         service.pass(15, hangs());
-        assert!(service.count("remove-member") > 0, "{place:?}");
+        assert!(service.count("remove-member") > 0, "{location:?}");
         let kept = service
             .model
             .state

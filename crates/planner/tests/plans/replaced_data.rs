@@ -168,7 +168,7 @@ fn the_spare_copy_is_saved_again_unless_its_backup_was_deleted_on_purpose() {
 
 #[test]
 fn the_spare_copy_goes_when_its_member_needs_the_space() {
-    for (free, data, set_aside, goes) in [
+    for (free, data, set_aside, is_deleted_now) in [
         (100_000, 1000, 1000, false),
         // With the spare copy, the volume has no space for a defragmentation.
         (100_000, 1900, 1000, true),
@@ -181,7 +181,7 @@ fn the_spare_copy_goes_when_its_member_needs_the_space() {
         let request = run.requests().remove(&1).unwrap_or_default();
         assert_eq!(
             (!request.releases.is_empty(), request.needs_space),
-            (goes, goes),
+            (is_deleted_now, is_deleted_now),
             "{free} {data}"
         );
     }
@@ -196,7 +196,7 @@ fn the_spare_copy_goes_before_its_volume_shrinks() {
         reason.is_some_and(|reason| reason.contains("the new node.disk"))
     };
     // The member's data and the spare copy have 1000 MB each.
-    for (size, goes, is_awaited) in [
+    for (size, is_deleted_now, is_awaited) in [
         (4000, false, false),
         (3000, true, false),
         (1800, true, true),
@@ -210,7 +210,11 @@ fn the_spare_copy_goes_before_its_volume_shrinks() {
         }
         run.wants(|target| target.needs.volume = Megabytes(size));
         assert_eq!(waits(&mut run), is_awaited, "{size}");
-        assert_eq!(run.model.needs_listing_after().is_some(), goes, "{size}");
+        assert_eq!(
+            run.model.needs_listing_after().is_some(),
+            is_deleted_now,
+            "{size}"
+        );
         if is_awaited {
             run.lists_store(&PINNED_IN_SANDBOX);
             let request = run.requests().remove(&1).unwrap();
@@ -310,7 +314,7 @@ fn with_earlier_voter() -> Run {
 #[test]
 fn the_volume_of_an_earlier_voter_goes_if_the_safety_backup_was_deleted_on_purpose() {
     let lost = BackupCheck::Lost("it is missing".to_owned());
-    for (check, goes) in [(BackupCheck::Deleted, true), (lost.clone(), false)] {
+    for (check, is_deleted_now) in [(BackupCheck::Deleted, true), (lost.clone(), false)] {
         let mut run = with_earlier_voter();
         run.lists_store(&DURABLE);
         (0..3).for_each(|pod| run.reports(pod, |report| report.kept = Some(Vec::new())));
@@ -330,7 +334,7 @@ fn the_volume_of_an_earlier_voter_goes_if_the_safety_backup_was_deleted_on_purpo
         let decision = run.decide_and_absorb();
         let mut effects = decision.effects.iter();
         let is_released = effects.any(|effect| matches!(effect, Effect::Release { .. }));
-        assert_eq!(is_released, goes, "{check:?}: {decision}");
+        assert_eq!(is_released, is_deleted_now, "{check:?}: {decision}");
     }
 }
 

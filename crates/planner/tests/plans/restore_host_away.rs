@@ -221,14 +221,14 @@ fn a_complete_restore_stays_complete_during_an_update() {
 
 #[test]
 fn a_safety_backup_is_pointed_to_only_if_the_cluster_was_down() {
-    for answering in [3, 0] {
+    for responding_members in [3, 0] {
         let mut run = Run::restored();
         run.model
             .state
             .edit_cluster()
             .edit_restore()
             .rollback_sources
-            .truncate(answering);
+            .truncate(responding_members);
         (0..3).for_each(|pod| run.reports_set_aside_data(pod, (2, 20)));
         assert!(run.uploading_pod().is_some());
         run.upload_ends(Ok(()));
@@ -239,7 +239,7 @@ fn a_safety_backup_is_pointed_to_only_if_the_cluster_was_down() {
                 .unwrap()
                 .saved_newer_data_at
                 .is_some(),
-            answering == 0
+            responding_members == 0
         );
     }
 }
@@ -286,8 +286,9 @@ fn expendable_data_is_discarded_before_a_restore_gives_up_for_lack_of_space() {
             volume.edit_contents().copies = run.copies(0).clone();
             run.model.state.edit_left_volumes().push(volume);
         }
-        let data = &mut run.model.state.edit_replaced()[0];
-        (data.failures.in_a_row, data.failures.last) = (3, Some("read-only".into()));
+        let replaced = &mut run.model.state.edit_replaced()[0];
+        (replaced.failures.in_a_row, replaced.failures.last) =
+            (3, Some("read-only".into()));
         assert_eq!(
             run.decide_and_absorb()
                 .state
@@ -304,7 +305,7 @@ fn expendable_data_is_discarded_before_a_restore_gives_up_for_lack_of_space() {
 /// the executors report decide which data is the newest.
 #[test]
 fn a_rollback_starts_from_the_longest_reported_log() {
-    for (ends, newest, was_silent) in [
+    for (log_ends, newest_pod, was_silent) in [
         ([13, 12, 11], 0, false),
         ([11, 13, 12], 1, false),
         ([11, 12, 13], 2, false),
@@ -324,17 +325,17 @@ fn a_rollback_starts_from_the_longest_reported_log() {
                 .edit_cluster()
                 .edit_restore()
                 .rollback_sources;
-            sources.retain(|source| source.slot.pod().0 != newest);
+            sources.retain(|source| source.slot.pod().0 != newest_pod);
         }
-        for (pod, index) in (0..).zip(ends) {
+        for (pod, index) in (0..).zip(log_ends) {
             run.reports_set_aside_data(pod, (2, index));
         }
         drop(run.decide_and_absorb());
         stop_restore(&mut run);
         let source = run.model.state.restore().unwrap().source();
         assert!(
-            matches!(source, Some(RestoreSource::Rollback(member)) if member.slot.pod().0 == newest),
-            "{ends:?}: {source:?}"
+            matches!(source, Some(RestoreSource::Rollback(member)) if member.slot.pod().0 == newest_pod),
+            "{log_ends:?}: {source:?}"
         );
     }
 }

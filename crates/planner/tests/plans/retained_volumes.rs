@@ -161,8 +161,8 @@ fn a_release_waits_for_the_save_and_is_withdrawn_if_that_fails() {
         let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
         hosts.store_error = store_error;
         save::request(&mut hosts.run.model, POD).unwrap();
-        let told = release(&mut hosts).unwrap();
-        assert!(told.contains("kept if it fails"), "{told}");
+        let remarks = release(&mut hosts).unwrap();
+        assert!(remarks.contains("kept if it fails"), "{remarks}");
         while state(&hosts).is_in_progress() {
             assert!(
                 hosts.destroyed.is_empty() && hosts.run.now.since(NOW).as_secs() < 60
@@ -180,8 +180,8 @@ fn a_release_saves_an_unread_volume_first() {
     for store_error in [None, Some("the store is full")] {
         let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
         hosts.store_error = store_error;
-        let told = release(&mut hosts).unwrap();
-        assert!(told.contains("saved as a backup first"), "{told}");
+        let remarks = release(&mut hosts).unwrap();
+        assert!(remarks.contains("saved as a backup first"), "{remarks}");
         hosts.pass(60);
         assert_eq!(hosts.exported, [(5, EARLIER)].into());
         assert_eq!(hosts.destroyed.is_empty(), store_error.is_some());
@@ -195,10 +195,10 @@ fn an_operator_who_discards_an_unsaved_volume_is_told_so() {
     hosts.run.model.observed.offers.clear();
     save::request(&mut hosts.run.model, POD).unwrap();
     hosts.pass(125);
-    let told = discard(&mut hosts).unwrap();
+    let remarks = discard(&mut hosts).unwrap();
     assert!(
-        told.contains("NOT saved: the agent does not offer"),
-        "{told}"
+        remarks.contains("NOT saved: the agent does not offer"),
+        "{remarks}"
     );
     assert_eq!(state(&hosts), VolumeState::Released);
     hosts.makes_offers = true;
@@ -488,10 +488,10 @@ fn the_release_of_a_volume_says_that_its_backup_is_only_in_a_sandbox() {
     let in_sandbox = BackupCheck::Restorable(Storage::Sandbox { is_pinned: true });
     hosts.listing = Some(in_sandbox.clone());
     check_backup(&mut hosts, in_sandbox);
-    let told = release(&mut hosts).unwrap();
+    let remarks = release(&mut hosts).unwrap();
     assert!(
-        told.contains("only in the scheduler's Mesos sandbox"),
-        "{told}"
+        remarks.contains("only in the scheduler's Mesos sandbox"),
+        "{remarks}"
     );
     hosts.pass(3);
     assert_eq!(hosts.destroyed, [5].into());

@@ -33,6 +33,7 @@ fn report_serving(run: &mut Run, pod: u16, serves: bool) {
     run.model.apply(Event::RoomTold(report), run.now);
 }
 
+/// Makes the probe of `pod` fail. With `wants_user`, etcd rejects it for lack of authentication.
 fn silence(run: &mut Run, pod: u16, wants_user: bool) {
     let why = "no answer".to_owned();
     let answer = Err(NoAnswer { why, wants_user });
@@ -40,6 +41,7 @@ fn silence(run: &mut Run, pod: u16, wants_user: bool) {
         .observe_at(Observation::Probe(SlotName::of(pod), answer), run.now);
 }
 
+/// Returns the members that a restore's refusal names as serving or possibly serving.
 fn may_serve(refused: Result<(), RestoreRefusal>) -> Option<String> {
     match refused {
         Err(RestoreRefusal::MayServe(members) | RestoreRefusal::Serves(members)) => {
@@ -51,31 +53,38 @@ fn may_serve(refused: Result<(), RestoreRefusal>) -> Option<String> {
 
 #[test]
 fn nothing_is_restored_over_what_clients_are_served_from() {
-    let judge = |run: &Run| may_serve(restore::validate_backup_restore(&run.model, &[]));
-    let judge_unsaved =
+    let restore_blockers =
+        |run: &Run| may_serve(restore::validate_backup_restore(&run.model, &[]));
+    let unsaved_restore_blockers =
         |run: &Run| may_serve(restore::validate_restore_without_saving(&run.model, &[]));
     let mut run = Run::new(|_| {});
     // A normal restore is allowed, because it saves the current data first.
-    assert_eq!(judge(&run), None);
-    assert!(judge_unsaved(&run).is_some());
+    assert_eq!(restore_blockers(&run), None);
+    assert!(unsaved_restore_blockers(&run).is_some());
 
     (0..3).for_each(|pod| silence(&mut run, pod, true));
-    assert_eq!(judge(&run).as_deref(), Some("etcd-0, etcd-1, etcd-2"));
+    assert_eq!(
+        restore_blockers(&run).as_deref(),
+        Some("etcd-0, etcd-1, etcd-2")
+    );
 
     // Silence does not prove that the members serve no clients, so only a restore that tries to
     // save the current data is allowed.
     (0..3).for_each(|pod| silence(&mut run, pod, false));
-    assert_eq!(judge(&run), None);
-    let known = "etcd-0 (no answer), etcd-1 (no answer), etcd-2 (no answer)";
-    assert_eq!(judge_unsaved(&run).as_deref(), Some(known));
+    assert_eq!(restore_blockers(&run), None);
+    let silent_members = "etcd-0 (no answer), etcd-1 (no answer), etcd-2 (no answer)";
+    assert_eq!(
+        unsaved_restore_blockers(&run).as_deref(),
+        Some(silent_members)
+    );
 
     report_serving(&mut run, 1, true);
-    assert_eq!(judge(&run).as_deref(), Some("etcd-1"));
+    assert_eq!(restore_blockers(&run).as_deref(), Some("etcd-1"));
     (0..2).for_each(|pod| report_serving(&mut run, pod, false));
-    assert_eq!(judge_unsaved(&run), None);
+    assert_eq!(unsaved_restore_blockers(&run), None);
     // The executors' reports soon become too old to count as evidence.
     run.wait(60);
-    assert!(judge_unsaved(&run).is_some());
+    assert!(unsaved_restore_blockers(&run).is_some());
 }
 
 /// The only voter of a growing cluster may be serving. A lost learner does not count against its
@@ -235,9 +244,9 @@ fn members_that_return_after_a_long_outage_get_time_for_an_election() {
             silence(&mut run, pod, false);
             report_serving(&mut run, pod, false);
         }
-        let said = service_text(&run.model, &plan(&run.model, &turn_at(run.now)))
+        let text = service_text(&run.model, &plan(&run.model, &turn_at(run.now)))
             .unwrap_or_default();
-        assert_eq!(said.contains("for minutes"), is_deadlocked, "{said}");
+        assert_eq!(text.contains("for minutes"), is_deadlocked, "{text}");
     }
 }
 
@@ -278,9 +287,9 @@ fn the_wait_for_the_backups_ends_with_a_next_step_and_no_automatic_reseed() {
             pass(&mut run, seconds);
             silence(&mut run, 0, false);
             report_serving(&mut run, 0, false);
-            let said = status(&run);
-            assert_eq!(said.contains("`reseed etcd-0`"), has_next_step, "{said}");
-            assert_eq!(said.contains("`backup list`"), has_next_step, "{said}");
+            let text = status(&run);
+            assert_eq!(text.contains("`reseed etcd-0`"), has_next_step, "{text}");
+            assert_eq!(text.contains("`backup list`"), has_next_step, "{text}");
             assert!(!is_recovered_by_policy(&run));
         }
     }
@@ -293,8 +302,8 @@ fn a_full_store_is_ranked_and_its_repair_comes_first() {
     backup.unstored_changes = Some("120 MB are free".into());
     let mut run = sole_survivor_with(StoredBackups::Listed(vec![backup]));
     pass(&mut run, 10);
-    let said = status(&run);
-    let (repair, restore) = (said.find("Free space"), said.find("`restore b "));
-    assert!(repair.is_some() && repair < restore, "{said}");
+    let text = status(&run);
+    let (repair, restore) = (text.find("Free space"), text.find("`restore b "));
+    assert!(repair.is_some() && repair < restore, "{text}");
     assert!(!is_recovered_by_policy(&run));
 }

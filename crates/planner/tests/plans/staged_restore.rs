@@ -44,14 +44,14 @@ impl Run {
         let mut run = Run::new(|_| {});
         (0..3).for_each(|pod| run.report_disk(pod, 1 << 40, 0));
         change(&mut run.model);
-        let asked = Command::Restore {
+        let command = Command::Restore {
             backup: "1".into(),
             deletes_old: false,
             without_saving: false,
             fenced: Vec::new(),
         }
         .by("alice");
-        run.model.apply(asked, NOW);
+        run.model.apply(command, NOW);
         run
     }
 
@@ -110,15 +110,13 @@ impl Run {
     /// pod's executor.
     pub(super) fn requests(&mut self) -> BTreeMap<u16, VolumeRequest> {
         self.wait(2);
-        let asked = self
-            .decide_and_absorb()
-            .effects
-            .into_iter()
-            .filter_map(|effect| match effect {
+        let requests = self.decide_and_absorb().effects.into_iter().filter_map(
+            |effect| match effect {
                 Effect::AskVolume { pod, request, .. } => Some((pod.pod().0, *request)),
                 _ => None,
-            });
-        asked.collect()
+            },
+        );
+        requests.collect()
     }
 
     pub(super) fn reports(&mut self, pod: u16, change: impl FnOnce(&mut VolumeReport)) {
@@ -172,6 +170,8 @@ impl Run {
         run
     }
 
+    /// Runs a planner pass, and returns "stops" if it stops the members, or else why the restore
+    /// has failed or is waiting.
     pub(super) fn outcome(&mut self) -> String {
         let decision = self.decide_and_absorb();
         let kills = decision
@@ -286,7 +286,7 @@ fn members_stop_only_when_staging_has_ended_everywhere() {
 
 #[test]
 fn what_is_staged_during_the_check_counts_only_if_that_backup_passes() {
-    for (passed, is_restarted, expected) in [
+    for (checked_backup, is_restarted, expected) in [
         ("1", false, "stops"),
         ("older", false, "etcd-0 starting"),
         ("1", true, "etcd-0 starting"),
@@ -306,12 +306,12 @@ fn what_is_staged_during_the_check_counts_only_if_that_backup_passes() {
             run.model.observed = old.observed;
         }
         run.wait(1);
-        let from = backup(passed, MB);
+        let from = backup(checked_backup, MB);
         run.model
             .apply(Event::RestorePrepared { since: NOW, from }, run.now);
         assert_eq!(run.model.state.staging().is_some(), expected == "stops");
         let outcome = run.outcome();
-        assert!(outcome.contains(expected), "{passed}: {outcome}");
+        assert!(outcome.contains(expected), "{checked_backup}: {outcome}");
     }
 }
 
@@ -450,7 +450,7 @@ fn without_space_or_a_running_member_all_stop_first() {
 
 #[test]
 fn only_a_wal_that_would_win_an_election_is_saved() {
-    for (ends, reached, expected) in [
+    for (log_ends, high_water_mark, expected) in [
         ([Some((2, 9)), Some((2, 11)), Some((2, 10))], 0, Some(1)),
         // The longer WAL of an earlier term loses, because its extra entries were never committed.
         ([Some((2, 30)), Some((2, 11)), Some((3, 12))], 0, Some(2)),
@@ -461,12 +461,12 @@ fn only_a_wal_that_would_win_an_election_is_saved() {
         ([Some((2, 9)), None, Some((2, 10))], 20, None),
     ] {
         let mut run = Run::restored();
-        run.copies(0)[0].origin.reached = reached;
-        for (pod, end) in (0..).zip(ends) {
+        run.copies(0)[0].origin.reached = high_water_mark;
+        for (pod, end) in (0..).zip(log_ends) {
             end.into_iter()
                 .for_each(|end| run.reports_set_aside_data(pod, end));
         }
-        assert_eq!(run.uploading_pod(), expected, "{ends:?}");
+        assert_eq!(run.uploading_pod(), expected, "{log_ends:?}");
     }
 }
 

@@ -15,6 +15,7 @@ use etcd_planner::{Effect, Outcome};
 use super::*;
 use crate::observing::ObserveAt;
 
+/// The slot of etcd-1, the member that most tests make fail.
 pub(crate) const ONE: SlotName = SlotName::of(1);
 
 /// What the probe, the client check and the executor report about one member in one second. `None`
@@ -28,6 +29,7 @@ pub(crate) struct Sources {
     pub(crate) links: PeerLinks,
 }
 
+/// A service whose members' reports a test controls second by second.
 pub(crate) struct Service {
     pub(crate) model: Model,
     pub(crate) now: Timestamp,
@@ -136,15 +138,15 @@ impl Service {
     }
 
     fn observe_member(&mut self, pod: SlotName, fault: impl Fn(SlotName, &mut Sources)) {
-        let index = self.now.0 / 1000;
+        let raft_index = self.now.0 / 1000;
         let diagnostics = Diagnostics {
             clock_ms: Some(self.now.0),
             ..Diagnostics::default()
         };
         let mut sources = Sources {
             answer: Some(Ok(MemberAnswer {
-                raft_index: index,
-                raft_applied_index: index,
+                raft_index,
+                raft_applied_index: raft_index,
                 members: (0..self.model.target.members).map(member_seen).collect(),
                 ..answer(pod)
             })),
@@ -231,10 +233,10 @@ impl Service {
     }
 
     #[track_caller]
-    pub(crate) fn assert_next_step(&self, code: Code, words: &str) {
+    pub(crate) fn assert_next_step(&self, code: Code, expected_text: &str) {
         let step = most_urgent(&self.conditions).unwrap();
         assert_eq!(step.code, code, "{step}");
-        assert!(step.to_string().contains(words), "{step}");
+        assert!(step.to_string().contains(expected_text), "{step}");
     }
 }
 
@@ -269,6 +271,7 @@ pub(crate) fn refused(sources: &mut Sources) {
     (sources.answer, sources.client_check) = (Some(Err("connection refused")), None);
 }
 
+/// Restricts `fault` to the member in the slot `victim`.
 pub(crate) fn only(
     victim: SlotName,
     fault: impl Fn(&mut Sources),

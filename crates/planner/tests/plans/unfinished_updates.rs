@@ -42,9 +42,9 @@ fn a_serving_cluster_is_restored_only_with_options_that_have_served() {
     let mut run = Run::new(add_flag);
     assert!(restore(&run.model).unwrap_err().contains(FLAG));
 
-    let mut lost = run.model.clone();
-    (0..3).for_each(|index| fail(&mut lost, index));
-    assert!(restore(&lost).unwrap().unwrap().contains(FLAG));
+    let mut without_members = run.model.clone();
+    (0..3).for_each(|index| fail(&mut without_members, index));
+    assert!(restore(&without_members).unwrap().unwrap().contains(FLAG));
 
     let launch_config = run.model.target.launch_config(run.model.target.tls);
     let slot = run

@@ -26,12 +26,12 @@ fn preview(change: Change) -> (Run, Rollout) {
         };
         (facts(agent).id, total)
     });
-    let circumstances = PreviewContext {
+    let context = PreviewContext {
         previous_members: 3,
         restart_order: restart_order(&run.model),
         totals: totals.collect(),
     };
-    let rollout = rollout::preview(&run.model, &circumstances);
+    let rollout = rollout::preview(&run.model, &context);
     (run, rollout)
 }
 
@@ -148,13 +148,13 @@ fn the_members_are_those_of_the_whole_change() {
     ];
     for (change, counts, is_order_known, outage) in table {
         let (_, rollout) = preview(change);
-        let found = [
+        let actual_counts = [
             rollout.members.len(),
             rollout.added.len(),
             rollout.removed.len(),
         ];
         assert_eq!(
-            (found, rollout.is_order_known, rollout.outage),
+            (actual_counts, rollout.is_order_known, rollout.outage),
             (counts, is_order_known, outage),
             "{rollout:?}"
         );
@@ -174,14 +174,14 @@ fn a_growth_beyond_the_constraint_advises_to_widen_it() {
         let (mut run, _) = preview(change);
         take_turn(&mut run);
         let waiting = plan(&run.model, &turn_at(run.now)).waiting;
-        let all = conditions_with(&run.model, &waiting, None);
-        let of_new_pod = all
+        let conditions = conditions_with(&run.model, &waiting, None);
+        let new_pod_conditions = conditions
             .iter()
             .filter(|condition| condition.pod() == Some(SlotName::of(3)));
-        let mut remedies = of_new_pod.flat_map(|condition| &condition.remedies);
+        let mut remedies = new_pod_conditions.flat_map(|condition| &condition.remedies);
         assert!(
             remedies.any(|remedy| remedy.text.starts_with(expected)),
-            "{all:?}"
+            "{conditions:?}"
         );
     }
 }

@@ -276,21 +276,21 @@ fn the_source_is_quoted() {
     let cases: [(Option<Phase>, Diagnose, &str); 3] = [
         (
             Some(crashed(1)),
-            |found| found.exit_reason = Some("permission denied".into()),
+            |diagnostics| diagnostics.exit_reason = Some("permission denied".into()),
             "permission denied",
         ),
         (
             None,
-            |found| found.repeated_error = Some("failed to dial".into()),
+            |diagnostics| diagnostics.repeated_error = Some("failed to dial".into()),
             "failed to dial",
         ),
         (
             None,
-            |found| found.process = Some(ProcessState::BlockedOnIo),
+            |diagnostics| diagnostics.process = Some(ProcessState::BlockedOnIo),
             "Repair the disk under etcd-1",
         ),
     ];
-    for (phase, diagnose, words) in cases {
+    for (phase, diagnose, expected_text) in cases {
         let mut service = Service::healthy(3);
         phase
             .into_iter()
@@ -302,7 +302,7 @@ fn the_source_is_quoted() {
                 diagnose(sources.executor.as_mut().unwrap());
             }),
         );
-        service.assert_next_step(Code::Degraded, words);
+        service.assert_next_step(Code::Degraded, expected_text);
     }
 }
 
@@ -343,7 +343,7 @@ fn a_crash_at_the_installation_names_the_extra_flags() {
 #[test]
 fn repeated_crashes_leave_a_warning_for_five_minutes() {
     let mut service = Service::healthy(3);
-    for (crash, between) in [
+    for (crash, verdict_after_crash) in [
         (1, Verdict::Healthy),
         (2, Verdict::Healthy),
         (3, Verdict::Attention),
@@ -351,7 +351,7 @@ fn repeated_crashes_leave_a_warning_for_five_minutes() {
         service.report(ONE, crashed(crash));
         assert_eq!(service.pass(1, only(ONE, refused)), Verdict::Degraded);
         service.report(ONE, answering(ONE));
-        assert_eq!(service.pass(11, |_, _| {}), between);
+        assert_eq!(service.pass(11, |_, _| {}), verdict_after_crash);
     }
     service.pass(280, |_, _| {});
     service.assert_next_step(
@@ -375,7 +375,7 @@ fn with_mutual_tls(service: &mut Service) {
 fn no_member_is_stopped_that_would_get_no_certificates_because_of_a_clock() {
     let mut service = Service::healthy(3);
     with_mutual_tls(&mut service);
-    let behind = |_, sources: &mut Sources| {
+    let clock_is_behind = |_, sources: &mut Sources| {
         let clock = sources
             .executor
             .as_mut()
@@ -385,9 +385,9 @@ fn no_member_is_stopped_that_would_get_no_certificates_because_of_a_clock() {
             .unwrap();
         *clock -= 600_000;
     };
-    service.pass(1, behind);
+    service.pass(1, clock_is_behind);
     service.apply(Command::RestartPod { pod: ONE }.by("alice"));
-    service.pass(20, behind);
+    service.pass(20, clock_is_behind);
     service.assert_next_step(
         Code::ClockSkew,
         "10 min ahead of those of the members' hosts",
@@ -416,7 +416,7 @@ fn only_disabled_authentication_is_repaired_unasked() {
         revokes: false,
         password: None,
     };
-    for (is_on, state, words, repairs) in [
+    for (is_on, state, expected_text, repairs) in [
         (true, AuthState::Disabled, "`etcdctl auth enable`", true),
         (
             true,
@@ -436,7 +436,7 @@ fn only_disabled_authentication_is_repaired_unasked() {
         *model.state.edit_root_password() = password;
         service.observe(Observation::Authentication(state));
         service.pass(1, |_, _| {});
-        service.assert_next_step(Code::SettingDiffers, words);
+        service.assert_next_step(Code::SettingDiffers, expected_text);
         let switches = service
             .effects
             .iter()

@@ -426,10 +426,11 @@ fn status_says_why_the_timer_stands_still() {
         let mut service = with_auto_replacement();
         fault(&mut service);
         let mut conditions = service.conditions.iter();
-        let said = conditions.find(|condition| condition.code == Code::ReplacementOnHold);
-        match (said, expected) {
+        let on_hold =
+            conditions.find(|condition| condition.code == Code::ReplacementOnHold);
+        match (on_hold, expected) {
             (None, None) => {}
-            (Some(said), Some(words)) if said.cause.contains(words) => {}
+            (Some(on_hold), Some(text)) if on_hold.cause.contains(text) => {}
             _ => panic!("{expected:?} is not in {:#?}", service.conditions),
         }
     }

@@ -42,18 +42,25 @@ fn samples() -> impl Iterator<Item = Sample> {
 fn each_goes_on_to_its_end() {
     assert_eq!(samples().count(), 15);
     for (sample, seed) in samples().zip(100..) {
-        let (amid, mut world) =
+        let (procedure, mut world) =
             (sample.amid.as_str(), world_of(&sample, seed, service(3, 2)));
         let ending =
-            run_world(&mut world, 0).unwrap_or_else(|why| panic!("{amid}: {why}"));
-        assert!(ending == Ending::Well, "{amid}");
-        assert_eq!(world.is_uninstalled(), amid == "uninstall");
+            run_world(&mut world, 0).unwrap_or_else(|why| panic!("{procedure}: {why}"));
+        assert!(ending == Ending::Well, "{procedure}");
+        assert_eq!(world.is_uninstalled(), procedure == "uninstall");
         let state = &world.stored;
         let member = state.identity_of(SlotName::of(1)).map(|it| it.member_id);
-        let stays = ["update", "cancelled replacement"].contains(&amid);
-        assert_eq!(member == Some(sample.old_member), stays, "{amid}");
+        let keeps_member = ["update", "cancelled replacement"].contains(&procedure);
+        assert_eq!(
+            member == Some(sample.old_member),
+            keeps_member,
+            "{procedure}"
+        );
         let restore = state.restore().map(|it| &it.stage);
-        assert_eq!(restore == Some(&RestoreStage::Complete), amid == "restore");
+        assert_eq!(
+            restore == Some(&RestoreStage::Complete),
+            procedure == "restore"
+        );
     }
 }
 
@@ -78,15 +85,15 @@ fn a_restore_of_the_previous_release_finishes_from_each_stage() {
         .map(parse::<earlier_restores::Sample>)
         .zip(200..)
     {
-        let amid = &sample.amid;
+        let procedure = &sample.amid;
         let mut world = earlier_restores::world_of(&sample, seed, service(3, 2));
         let ending =
-            run_world(&mut world, 0).unwrap_or_else(|why| panic!("{amid}: {why}"));
-        assert!(ending == Ending::Well, "{amid}");
+            run_world(&mut world, 0).unwrap_or_else(|why| panic!("{procedure}: {why}"));
+        assert!(ending == Ending::Well, "{procedure}");
         let (before, after) = (sample.state.restore(), world.stored.restore());
         let (before, after) = (before.unwrap(), after.unwrap());
-        assert_eq!(after.stage, RestoreStage::Complete, "{amid}");
-        assert_eq!(after.number, before.number, "{amid}");
+        assert_eq!(after.stage, RestoreStage::Complete, "{procedure}");
+        assert_eq!(after.number, before.number, "{procedure}");
         stages += 1;
     }
     assert_eq!(stages, 16);

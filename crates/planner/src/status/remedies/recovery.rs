@@ -184,10 +184,13 @@ fn recover(model: &Model, ranking: &Ranking, best: Option<&KnownCopy>) -> Vec<Re
         }
         Err(refusal) => {
             let text = format!("The cluster cannot be recovered yet: {refusal}");
-            let fences = model
+            let lost_host_remedies = model
                 .pods()
                 .filter_map(|pod| hosts::if_host_is_lost(model, pod));
-            return [Remedy::manual(text)].into_iter().chain(fences).collect();
+            return [Remedy::manual(text)]
+                .into_iter()
+                .chain(lost_host_remedies)
+                .collect();
         }
     };
     if ranking.relies_on_host_clocks() && best.is_some() {
@@ -199,6 +202,7 @@ fn recover(model: &Model, ranking: &Ranking, best: Option<&KnownCopy>) -> Vec<Re
     remedies
 }
 
+/// Advises restoring a backup that the operator chooses, because no known copy can be recommended.
 fn without_copy(model: &Model) -> Result<Remedy, RestoreRefusal> {
     // If all volumes are empty, advise restoring without a safety backup when the normal restore is
     // refused. A pod whose volume no new member reads would block the safety backup, although it
@@ -256,9 +260,9 @@ fn damaged_volume(model: &Model) -> Option<Remedy> {
 
 /// Returns the advice while it is unknown whether a backup has the newest data: what the scheduler
 /// is waiting for, or what an operator has to do first.
-fn uncertain_backups(why: Uncertainty<'_>, best: Option<&KnownCopy>) -> Remedy {
+fn uncertain_backups(uncertainty: Uncertainty<'_>, best: Option<&KnownCopy>) -> Remedy {
     let pod = best.and_then(KnownCopy::volume).map(|volume| volume.pod);
-    Remedy::manual(match (why, pod) {
+    Remedy::manual(match (uncertainty, pod) {
         (Uncertainty::Reading, None) => "Looking for the newest backup".to_owned(),
         (Uncertainty::Reading, Some(pod)) => {
             format!("Reading the newest backup, to compare it with the data of {pod}")

@@ -27,6 +27,7 @@ struct Writer {
 const IDLE: Writer = Writer::filling_in(1, 0);
 
 impl Writer {
+    /// Creates a writer that fills the quota in `seconds`, with `revisions` revisions per second.
     const fn filling_in(seconds: u64, revisions: u64) -> Self {
         let bytes = match revisions {
             0 => 0,
@@ -59,6 +60,7 @@ struct Cluster {
     files: [u64; 3],
     leader: MemberId,
     has_alarm: bool,
+    /// The newest revision that the continuous backup has stored, if there is such a backup.
     recorded: Option<i64>,
     is_restoring_prefix: bool,
     compaction_fails: bool,

@@ -153,6 +153,6 @@ fn reservation(placement: &Placement) -> Value {
     ))
 }
 
-fn etcd_version(programs: &Programs) -> Option<String> {
-    programs.version.map(|version| version.to_string())
+fn etcd_version(binaries: &Programs) -> Option<String> {
+    binaries.version.map(|version| version.to_string())
 }

@@ -43,25 +43,29 @@ impl Member {
         self.peer_url == Member::FOREIGN_URL
     }
 
-    pub(crate) fn can_dial(&self, other: &Member, blocks: &[FirewallRule]) -> bool {
-        let applies = |block: &FirewallRule| {
-            block.covers(&self.listens_at, &other.listens_at)
-                && block
+    pub(crate) fn can_dial(
+        &self,
+        other: &Member,
+        firewall_rules: &[FirewallRule],
+    ) -> bool {
+        let applies = |rule: &FirewallRule| {
+            rule.covers(&self.listens_at, &other.listens_at)
+                && rule
                     .scheme
                     .is_none_or(|scheme| scheme == other.tls.stage.peer_scheme())
         };
         other.running.is_some()
             && !other.hangs
             && other.is_found()
-            && !blocks.iter().any(applies)
+            && !firewall_rules.iter().any(applies)
     }
 
     /// Whether the two members can exchange Raft messages. A connection in one direction is enough:
     /// the side that dials posts its own messages, and reads the other side's from a stream.
-    fn talks_to(&self, other: &Member, blocks: &[FirewallRule]) -> bool {
+    fn talks_to(&self, other: &Member, firewall_rules: &[FirewallRule]) -> bool {
         std::ptr::eq(self, other)
-            || self.can_dial(other, blocks)
-            || other.can_dial(self, blocks)
+            || self.can_dial(other, firewall_rules)
+            || other.can_dial(self, firewall_rules)
     }
 }
 
@@ -79,18 +83,19 @@ impl Cluster {
     fn winner(
         &self,
         voters: &[(MemberId, &Member)],
-        blocks: &[FirewallRule],
+        firewall_rules: &[FirewallRule],
     ) -> Option<MemberId> {
-        let all = self
+        let voter_count = self
             .members
             .values()
             .filter(|member| !member.is_learner)
             .count();
         let wins = |(_, candidate): &&(MemberId, &Member)| {
             let votes = voters.iter().filter(|(_, voter)| {
-                voter.running <= candidate.running && voter.talks_to(candidate, blocks)
+                voter.running <= candidate.running
+                    && voter.talks_to(candidate, firewall_rules)
             });
-            votes.count() > all / 2
+            votes.count() > voter_count / 2
         };
         let incumbent = voters
             .iter()
@@ -116,19 +121,19 @@ impl Cluster {
     pub(crate) fn tolerates(
         &self,
         failures: u32,
-        blocks: &[FirewallRule],
+        firewall_rules: &[FirewallRule],
         tick: u64,
     ) -> bool {
         let voters = self.active_voters(tick);
-        let mut choices =
+        let mut failure_sets =
             (0..1_u32 << voters.len()).filter(|failed| failed.count_ones() <= failures);
-        choices.all(|failed| {
-            let left = voters
+        failure_sets.all(|failed| {
+            let survivors = voters
                 .iter()
                 .enumerate()
                 .filter(|(bit, _)| failed & (1 << bit) == 0);
-            let left: Vec<_> = left.map(|(_, voter)| *voter).collect();
-            self.winner(&left, blocks).is_some()
+            let survivors: Vec<_> = survivors.map(|(_, voter)| *voter).collect();
+            self.winner(&survivors, firewall_rules).is_some()
         })
     }
 
@@ -136,36 +141,36 @@ impl Cluster {
     /// leader. Fails if the leader lacks an acknowledged write.
     pub(super) fn replicate(
         &mut self,
-        blocks: &[FirewallRule],
+        firewall_rules: &[FirewallRule],
         tick: u64,
     ) -> Result<(), String> {
-        let winner = self.winner(&self.active_voters(tick), blocks);
-        let former = std::mem::replace(&mut self.leader, winner);
+        let winner = self.winner(&self.active_voters(tick), firewall_rules);
+        let former_leader = std::mem::replace(&mut self.leader, winner);
         let Some(leader) = winner.map(|id| &self.members[&id]) else {
             return Ok(());
         };
-        let log = leader.running.unwrap_or_default();
-        if log < self.committed {
+        let last_index = leader.running.unwrap_or_default();
+        if last_index < self.committed {
             return Err(format!(
-                "elected a leader with {log} of {} acknowledged writes",
+                "elected a leader with {last_index} of {} acknowledged writes",
                 self.committed
             ));
         }
-        let reached: Vec<bool> = self
+        let reachability: Vec<bool> = self
             .members
             .values()
-            .map(|member| member.talks_to(leader, blocks))
+            .map(|member| member.talks_to(leader, firewall_rules))
             .collect();
-        if former != winner {
+        if former_leader != winner {
             // Term 1 belongs to the bootstrap, so the first leader has term 2.
             self.term = self.term.max(1) + 1;
         }
-        self.committed = log + 1;
-        for ((id, member), is_reached) in self.members.iter_mut().zip(reached) {
+        self.committed = last_index + 1;
+        for ((id, member), is_reached) in self.members.iter_mut().zip(reachability) {
             member.is_cut_off = !is_reached;
             if is_reached && member.takes_part(tick) {
                 (member.running, member.term, member.serving) =
-                    (Some(log + 1), self.term, true);
+                    (Some(last_index + 1), self.term, true);
                 member.uncommitted = if Some(*id) == winner { UNCOMMITTED } else { 0 };
             }
         }

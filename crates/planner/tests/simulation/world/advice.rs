@@ -14,12 +14,12 @@ impl World {
     /// Checks that every command that the conditions advise would be accepted in the current state.
     pub(super) fn check_advice(&self, conditions: &[Condition]) -> Result<(), String> {
         for condition in conditions.iter().filter(|condition| condition.is_current()) {
-            let of_remedies = advised(condition).flat_map(|remedy| &remedy.actions);
-            let of_candidates = condition
+            let remedy_actions = advised(condition).flat_map(|remedy| &remedy.actions);
+            let candidate_actions = condition
                 .candidates
                 .iter()
                 .filter_map(|row| row.action.as_ref());
-            for action in of_remedies.chain(of_candidates) {
+            for action in remedy_actions.chain(candidate_actions) {
                 if let Some(why) = self.refusal_of(action) {
                     return Err(format!(
                         "the advice of {:?} is refused: {why}",
@@ -88,9 +88,9 @@ impl World {
             }
             Some(Precondition::NeverHadData) => self.formed.is_empty(),
             _ if remedy.actions.contains(&Action::DiscardKeptData) => {
-                self.stored.unsaved_clusters().all(|data| {
-                    self.surviving_wals(data.cluster_id)
-                        .all(|wal| wal.log <= self.backed_up(data.cluster_id))
+                self.stored.unsaved_clusters().all(|replaced| {
+                    self.surviving_wals(replaced.cluster_id)
+                        .all(|wal| wal.log <= self.backed_up(replaced.cluster_id))
                 })
             }
             _ => true,
@@ -189,15 +189,15 @@ impl World {
             Action::SaveVolume { pod } => {
                 let volumes =
                     etcd_planner::status::volumes::rows(&self.model).into_iter();
-                let left = volumes
+                let left_volumes = volumes
                     .filter(|row| row.slot.is_none())
                     .map(|row| row.volume);
-                let mut named = left.filter(|volume| {
+                let mut pod_volumes = left_volumes.filter(|volume| {
                     volume.pod().slot() == pod.0 && volume.placement().hostname.0 == host
                 });
-                named.all(|volume| {
-                    let held = self.agents[agent].reserved.get(volume.id());
-                    held.is_some_and(|held| !held.volumes.is_empty())
+                pod_volumes.all(|volume| {
+                    let reservation = self.agents[agent].reserved.get(volume.id());
+                    reservation.is_some_and(|reservation| !reservation.volumes.is_empty())
                 })
             }
             _ => true,
@@ -206,8 +206,10 @@ impl World {
 
     fn has_wal(&self, pod: SlotName) -> bool {
         let id = self.model.state.reservation_of(pod);
-        let held = self.agents.iter().find_map(|agent| agent.reserved.get(id?));
-        held.is_some_and(|held| held.volumes.values().any(|disk| disk.wal.is_some()))
+        let reservation = self.agents.iter().find_map(|agent| agent.reserved.get(id?));
+        reservation.is_some_and(|reservation| {
+            reservation.volumes.values().any(|disk| disk.wal.is_some())
+        })
     }
 }
 

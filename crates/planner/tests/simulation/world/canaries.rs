@@ -25,7 +25,7 @@ impl World {
     pub(crate) fn disturb_canary(&mut self) -> Result<(), String> {
         self.only_obeys = true;
         self.roll_out()?;
-        let approved = self.model.target.tuning.clone();
+        let approved_tuning = self.model.target.tuning.clone();
         let mut target = self.model.target.clone();
         target.update_strategy = DeployStrategy::SerialCanary;
         target.tuning.heartbeat_interval_ms = UNAPPROVED_HEARTBEAT_MS;
@@ -49,7 +49,7 @@ impl World {
         let is_cancelled = self.chance.once_in(2);
         if is_cancelled {
             let mut target = self.model.target.clone();
-            target.tuning = approved;
+            target.tuning = approved_tuning;
             // The real scheduler derives `is_rollback` from its stored targets.
             self.stored.edit_previous_targets().is_rollback = true;
             self.start_with(target);
