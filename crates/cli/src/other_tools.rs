@@ -52,9 +52,11 @@ pub(crate) fn validate_import_file(
 ) -> Result<Option<&'static str>, Failure> {
     let name = Path::new(path).file_name().unwrap_or_default();
     let name = name.to_string_lossy();
-    let mut known = NON_SNAPSHOT_FILES.iter();
-    let known = known.find(|(part, _)| name.contains(part)).map(|it| it.1);
-    if let Some(why) = known.or_else(|| location_error(Path::new(path), is_plain_copy)) {
+    let mut entries = NON_SNAPSHOT_FILES.iter();
+    let name_error = entries.find(|(part, _)| name.contains(part)).map(|it| it.1);
+    if let Some(why) =
+        name_error.or_else(|| location_error(Path::new(path), is_plain_copy))
+    {
         return Err(Failure::Usage(format!("cannot import {path}: {why}")));
     }
     Ok(match name.starts_with("Full-") {
@@ -112,17 +114,20 @@ const MEMBER_COMMAND_ADVICE: [(&str, &str); 3] = [
     ("promote", "The scheduler promotes learners by itself."),
 ];
 
-/// Returns advice on this CLI's equivalent if `word` is a command name of another tool. `before`
-/// are the arguments that precede `word`.
-pub(crate) fn advice_for(before: &[impl AsRef<str>], word: &str) -> Option<&'static str> {
-    let of_members = ["member", "members", "pod", "pods"];
-    let known: &[_] = match before.last() {
-        Some(last) if of_members.contains(&last.as_ref()) => &MEMBER_COMMAND_ADVICE,
+/// Returns advice on this CLI's equivalent if `word` is a command name of another tool.
+/// `preceding_words` are the arguments that precede `word`.
+pub(crate) fn advice_for(
+    preceding_words: &[impl AsRef<str>],
+    word: &str,
+) -> Option<&'static str> {
+    let member_groups = ["member", "members", "pod", "pods"];
+    let advice_table: &[_] = match preceding_words.last() {
+        Some(last) if member_groups.contains(&last.as_ref()) => &MEMBER_COMMAND_ADVICE,
         _ => &COMMAND_ADVICE,
     };
-    known
+    advice_table
         .iter()
-        .find(|(known, _)| *known == word)
+        .find(|(name, _)| *name == word)
         .map(|(_, advice)| *advice)
 }
 
@@ -150,7 +155,7 @@ mod tests {
         #[track_caller]
         fn check(name: &str, is_plain_copy: bool, expected: &str) {
             let found = match validate_import_file(name, is_plain_copy) {
-                Ok(known) => known.unwrap_or_default().to_owned(),
+                Ok(warning) => warning.unwrap_or_default().to_owned(),
                 Err(why) => why.to_string(),
             };
             assert!(found.contains(expected), "{name}: {found}");

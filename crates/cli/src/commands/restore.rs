@@ -35,56 +35,58 @@ const PLAN: &str = "restore";
 async fn restore(
     client: &Client,
     args: &RestoreArgs,
-    waiting: WaitSettings,
+    wait_settings: WaitSettings,
     output: &Output,
 ) -> Result<(), Failure> {
     let request = &args.request;
-    let wanted = request.backup.as_str();
-    let is_elsewhere = is_elsewhere(wanted);
-    let is_shown = args.dry_run || !args.yes.is_set;
-    let outage = |diagnostic: &Diagnostic, bytes| {
+    let requested_backup = request.backup.as_str();
+    let is_file_or_url = is_elsewhere(requested_backup);
+    let shows_preview = args.dry_run || !args.yes.is_set;
+    let outage_estimate = |diagnostic: &Diagnostic, bytes| {
         let staging = diagnostic.staging.iter();
         staging
             .map(|it| it.outage(bytes) + "\n")
             .collect::<String>()
     };
-    let mut checked = None;
-    let (id, from, notes) = if is_elsewhere {
-        let shown = etcd_config::hide_url_passwords(wanted);
+    let mut restore_check = None;
+    let (id, data_origin, notes) = if is_file_or_url {
+        let display_name = etcd_config::hide_url_passwords(requested_backup);
         let mut notes = String::new();
-        if is_shown {
+        if shows_preview {
             let diagnostic = client.call(&GetDiagnostic {}).await?;
-            checked = check(client, request, None).await?;
-            let counts = checked
+            restore_check = check(client, request, None).await?;
+            let counts = restore_check
                 .as_ref()
-                .and_then(|checked| checked.contents.as_ref());
+                .and_then(|restore_check| restore_check.contents.as_ref());
             notes.extend(counts.map(describe_contents));
             notes.extend(
-                checked
+                restore_check
                     .iter()
-                    .filter(|checked| !checked.etcd_version.is_empty())
-                    .map(|checked| {
+                    .filter(|restore_check| !restore_check.etcd_version.is_empty())
+                    .map(|restore_check| {
                         // A database file records only the minor version of etcd, so drop the ".0".
-                        let version = checked.etcd_version.trim_end_matches(".0");
+                        let version = restore_check.etcd_version.trim_end_matches(".0");
                         format!("It is from etcd {version}.\n")
                     }),
             );
-            notes += &outage(
+            notes += &outage_estimate(
                 &diagnostic,
-                checked.as_ref().map(|checked| checked.database_bytes),
+                restore_check
+                    .as_ref()
+                    .map(|restore_check| restore_check.database_bytes),
             );
             notes += &leased_keys(counts, request.drop_leased_keys);
         }
-        (shown.clone(), shown, notes)
+        (display_name.clone(), display_name, notes)
     } else {
-        let backup = resolve_for_restore(client, wanted).await?;
+        let backup = resolve_for_restore(client, requested_backup).await?;
         let diagnostic = client.call(&GetDiagnostic {}).await?;
         let mut notes = preview(&backup, &diagnostic)
-            + &outage(&diagnostic, Some(backup.database_bytes));
+            + &outage_estimate(&diagnostic, Some(backup.database_bytes));
         notes.extend(backup.notes.iter().map(|note| format!("{note}\n")));
-        if is_shown {
+        if shows_preview {
             let counts = count_keys(client, &backup.id).await;
-            checked = check(client, request, Some(&backup.id)).await?;
+            restore_check = check(client, request, Some(&backup.id)).await?;
             notes.extend(
                 counts
                     .iter()
@@ -104,20 +106,22 @@ async fn restore(
                 .iter()
                 .for_each(|note| eprintln!("note: {note}"));
         }
-        let from = if backup.is_import {
+        let data_origin = if backup.is_import {
             format!("the import {}", backup.id)
         } else {
             utc::text(backup.begun_at_ms)
         };
-        (backup.id, from, notes)
+        (backup.id, data_origin, notes)
     };
-    let running = checked.iter().flat_map(|checked| &checked.running);
+    let running = restore_check
+        .iter()
+        .flat_map(|restore_check| &restore_check.running);
     let notes = running.fold(notes, |notes, sentence| notes + sentence + "\n");
-    let users = describe_users(request, checked.as_ref());
+    let users = describe_users(request, restore_check.as_ref());
     let consequences = format!(
-        "{notes}{users}All members stop, and the cluster is restored to its data from {from}.\n\
+        "{notes}{users}All members stop, and the cluster is restored to its data from {data_origin}.\n\
          Clients lose everything that they have written since then.\n{}\n{RESTORE_IMPACT}",
-        current_data(checked, request.without_saving_present_data)
+        current_data(restore_check, request.without_saving_present_data)
     );
     if args.dry_run {
         return output.dry_run(
@@ -130,8 +134,8 @@ async fn restore(
     if !args.yes.is_set {
         confirm(&consequences, &format!("Restore {id}?"))?;
     }
-    let id = match is_elsewhere {
-        true => import(client, wanted, false).await?.id,
+    let id = match is_file_or_url {
+        true => import(client, requested_backup, false).await?.id,
         false => id,
     };
     let (response, operation) = start(
@@ -141,22 +145,22 @@ async fn restore(
             ..request.clone()
         },
         args.yes.is_set,
-        &waiting,
+        &wait_settings,
     )
     .await?;
-    let begun = format!("The members are being restored from backup {id}.");
+    let started_message = format!("The members are being restored from backup {id}.");
     let waits = args.wait.is_set;
     if waits && !output.json {
         // Use stderr, because a pipe such as `| tail` would show this line after the result if it
         // went to stdout.
-        eprintln!("{begun}");
+        eprintln!("{started_message}");
     } else {
         output.data(&response, |_| {
-            format!("{begun} See the progress with `plan watch restore`.")
+            format!("{started_message} See the progress with `plan watch restore`.")
         })?;
     }
     if waits {
-        operations::until_succeeded(client, &operation, &waiting).await?;
+        operations::until_succeeded(client, &operation, &wait_settings).await?;
         let status: ServiceStatus = client.read(&status_request()).await?;
         for unsaved in status
             .conditions
@@ -173,11 +177,11 @@ async fn restore(
     Ok(())
 }
 
-fn describe_users(request: &Restore, checked: Option<&RestoreCheck>) -> String {
+fn describe_users(request: &Restore, restore_check: Option<&RestoreCheck>) -> String {
     if request.users == Some(UserChoice::Current) {
         return "The cluster keeps its current users, passwords and roles.\n".to_owned();
     }
-    match checked {
+    match restore_check {
         Some(RestoreCheck { users, .. }) if !users.is_empty() => format!(
             "The cluster gets the backup's users, with their passwords and roles: {}.\n",
             name_some(users, users.len())
@@ -203,8 +207,8 @@ pub(crate) async fn print_restored_users(client: &Client) {
 
 /// Describes what the restore does with the cluster's current data. This relies on the scheduler's
 /// check, because only the scheduler knows whether the volumes have data to save.
-fn current_data(checked: Option<RestoreCheck>, without_saving: bool) -> String {
-    match checked.map(|checked| checked.remarks) {
+fn current_data(restore_check: Option<RestoreCheck>, without_saving: bool) -> String {
+    match restore_check.map(|restore_check| restore_check.remarks) {
         remarks if without_saving => {
             let remarks = remarks.flatten().map(|remarks| format!("\n{remarks}")).unwrap_or_default();
             format!("THE CURRENT DATA IS LOST PERMANENTLY if the scheduler cannot save it as another backup.{remarks}")
@@ -224,7 +228,7 @@ pub(crate) async fn start(
     client: &Client,
     request: &Restore,
     prints_remarks: bool,
-    waiting: &WaitSettings,
+    wait_settings: &WaitSettings,
 ) -> Result<(Message, String), Failure> {
     let answer = client.ask(&Request::start(request)).await?;
     let (response, fields): (Message, serde_json::Value) =
@@ -233,7 +237,7 @@ pub(crate) async fn start(
         eprintln!("warning: {remarks}");
     }
     let operation = answer.operation_id()?;
-    operations::until_members_stop(client, operation, waiting).await?;
+    operations::until_members_stop(client, operation, wait_settings).await?;
     Ok((response, operation.to_owned()))
 }
 
@@ -261,8 +265,8 @@ pub(crate) async fn discard(
     output.data(&response, |it| it.message.clone())
 }
 
-fn lease_impact(drops: bool) -> &'static str {
-    match drops {
+fn lease_impact(drops_leased_keys: bool) -> &'static str {
+    match drops_leased_keys {
         true => "are left out, so locks are free",
         false => {
             "return to their former owners, even locks that others hold now (--drop-leased-keys leaves them out)"
@@ -270,8 +274,8 @@ fn lease_impact(drops: bool) -> &'static str {
     }
 }
 
-fn unknown_ttls(moment: &Backup) -> Option<String> {
-    let keys = moment.content.as_ref()?.keys_with_unknown_ttl?;
+fn unknown_ttls(recovery_point: &Backup) -> Option<String> {
+    let keys = recovery_point.content.as_ref()?.keys_with_unknown_ttl?;
     Some(format!(
         "Keys whose lease has no recorded TTL ({keys}) expire after {UNKNOWN_TTL_SECONDS} s, unless a client renews it.\n"
     ))
@@ -298,14 +302,14 @@ async fn check(
         None => open(&restore.backup, false).await?.0,
     };
     progress("checking the data");
-    let checked = client.upload(&request, body).await;
+    let result = client.upload(&request, body).await;
     progress("");
-    match checked {
+    match result {
         Err(Failure::Refused(refusal)) if matches!(refusal.status, 401 | 403) => {
             eprintln!("warning: the data was not checked, which needs a write token");
             Ok(None)
         }
-        checked => checked.map(Some),
+        result => result.map(Some),
     }
 }
 
@@ -336,8 +340,8 @@ async fn count_keys(client: &Client, id: &str) -> Option<KeyCounts> {
     counts.await.ok()
 }
 
-fn leased_keys(counts: Option<&KeyCounts>, drops: bool) -> String {
-    let impact = lease_impact(drops);
+fn leased_keys(counts: Option<&KeyCounts>, drops_leased_keys: bool) -> String {
+    let impact = lease_impact(drops_leased_keys);
     match counts {
         Some(counts) if counts.leased_keys == 0 => String::new(),
         Some(counts) => format!(
@@ -352,9 +356,9 @@ fn leased_keys(counts: Option<&KeyCounts>, drops: bool) -> String {
 /// Describes the backup's revision, key count and any failed verification, and the service's
 /// current revision.
 fn preview(backup: &Backup, diagnostic: &Diagnostic) -> String {
-    let tested = backup.verified.as_ref().and_then(|it| it.error.as_ref());
-    let tested =
-        tested.map(|why| format!("A TEST COULD NOT RESTORE THIS BACKUP: {why}\nIf it has been repaired since, `backup verify` clears this.\n"));
+    let verification_error = backup.verified.as_ref().and_then(|it| it.error.as_ref());
+    let verification_error =
+        verification_error.map(|why| format!("A TEST COULD NOT RESTORE THIS BACKUP: {why}\nIf it has been repaired since, `backup verify` clears this.\n"));
     let content = backup
         .content
         .iter()
@@ -364,13 +368,19 @@ fn preview(backup: &Backup, diagnostic: &Diagnostic) -> String {
             let keys = keys.unwrap_or_default();
             format!("The backup ends at revision {}{keys}.\n", it.revision)
         });
-    let now = diagnostic
+    let current_revision = diagnostic
         .status
         .iter()
         .map(|it| it.status.header.revision)
         .max();
-    let now = now.map(|now| format!("The service is at revision {now}.\n"));
-    tested.into_iter().chain(content).chain(now).collect()
+    let current_revision = current_revision.map(|current_revision| {
+        format!("The service is at revision {current_revision}.\n")
+    });
+    verification_error
+        .into_iter()
+        .chain(content)
+        .chain(current_revision)
+        .collect()
 }
 
 #[cfg(test)]

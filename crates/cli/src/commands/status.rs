@@ -46,7 +46,7 @@ fn format_status(status: &ServiceStatus, output: &Output) -> String {
 pub(crate) async fn watch(client: &Client, output: &Output) -> Result<(), Failure> {
     let client = &client.for_polling();
     let redraws = output.redraws && !output.json;
-    let (mut printed, mut is_waiting) = (Value::Null, false);
+    let (mut printed_fingerprint, mut is_waiting) = (Value::Null, false);
     while !output.is_closed() {
         match client.ask(&status_request()).await {
             Ok(answer) => {
@@ -54,16 +54,16 @@ pub(crate) async fn watch(client: &Client, output: &Output) -> Result<(), Failur
                 let current = fingerprint(&status);
                 if redraws {
                     redraw(output, &format_status(&status, output))?;
-                } else if current != printed && output.json {
+                } else if current != printed_fingerprint && output.json {
                     output.print(&answer.parse::<Value>()?.to_string())?;
-                } else if current != printed {
+                } else if current != printed_fingerprint {
                     let now = utc::text(utc::now());
                     output.prose(&format!(
                         "-- {now} --\n{}",
                         format_status(&status, output)
                     ))?;
                 }
-                (printed, is_waiting) = (current, false);
+                (printed_fingerprint, is_waiting) = (current, false);
             }
             Err(why) if why.may_pass() => {
                 let text = format!("Waiting: {}", one_line(&why.to_string()));
@@ -72,7 +72,7 @@ pub(crate) async fn watch(client: &Client, output: &Output) -> Result<(), Failur
                 } else if !is_waiting {
                     eprintln!("{text}");
                 }
-                (printed, is_waiting) = (Value::Null, true);
+                (printed_fingerprint, is_waiting) = (Value::Null, true);
             }
             Err(why) => return Err(why),
         }

@@ -28,27 +28,38 @@ pub(crate) async fn show(
 
 /// Draws a bar for a prefix's share of the database: dark for current values, and light for old
 /// revisions.
-fn bar(it: &PrefixUsage) -> String {
-    let all = (it.share * BAR_WIDTH).round();
-    let now = (all * it.bytes as f64 / it.all_bytes().max(1) as f64).round();
-    "█".repeat(now as usize) + &"░".repeat((all - now) as usize)
+fn bar(usage: &PrefixUsage) -> String {
+    let total_width = (usage.share * BAR_WIDTH).round();
+    let current_width =
+        (total_width * usage.bytes as f64 / usage.all_bytes().max(1) as f64).round();
+    "█".repeat(current_width as usize)
+        + &"░".repeat((total_width - current_width) as usize)
 }
 
 fn format_usage(usage: &Usage, has_bars: bool) -> String {
-    let named = usage
+    let prefixes = usage
         .prefixes
         .iter()
-        .map(|it| (it.prefix.as_str(), it, has_bars));
-    let others = usage.others.iter().map(|it| ("(others)", it, has_bars));
-    let rows = named.chain(others).chain([("(all)", &usage.total, false)]);
-    let rows = rows.map(|(name, it, has_bar)| {
+        .map(|prefix_usage| (prefix_usage.prefix.as_str(), prefix_usage, has_bars));
+    let others = usage
+        .others
+        .iter()
+        .map(|prefix_usage| ("(others)", prefix_usage, has_bars));
+    let rows = prefixes
+        .chain(others)
+        .chain([("(all)", &usage.total, false)]);
+    let rows = rows.map(|(name, prefix_usage, has_bar)| {
         [
             name.to_owned(),
-            it.keys.to_string(),
-            size(it.bytes),
-            size(it.old_bytes),
-            format!("{:5.1} %", it.share * 100.0),
-            if has_bar { bar(it) } else { String::new() },
+            prefix_usage.keys.to_string(),
+            size(prefix_usage.bytes),
+            size(prefix_usage.old_bytes),
+            format!("{:5.1} %", prefix_usage.share * 100.0),
+            if has_bar {
+                bar(prefix_usage)
+            } else {
+                String::new()
+            },
         ]
         .map(|text| Cell::shortened(&text, table::LONGEST_CELL))
     });

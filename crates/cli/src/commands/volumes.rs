@@ -67,6 +67,7 @@ fn contents(copy: &VolumeCopy) -> String {
     }
 }
 
+/// Returns the cell that says whether the copy is in use, or how far it is saved as a backup.
 fn custody(copy: &VolumeCopy) -> Cell {
     match (copy.custody, &copy.backup) {
         (CopyCustody::InUse, _) => Cell::plain("member"),

@@ -51,23 +51,23 @@ pub(crate) enum PollResult<Done> {
 /// If the awaited work fails, the time limit is reached, the user presses Ctrl-C, or the scheduler
 /// stays unreachable.
 pub(crate) async fn until<Done>(
-    waiting: &WaitSettings,
+    wait_settings: &WaitSettings,
     unfinished_message: &str,
     poll: impl AsyncFnMut() -> Result<PollResult<Done>, Failure>,
 ) -> Result<Done, Failure> {
-    let mut progress = Progress::new(waiting.json, waiting.verbose);
+    let mut progress = Progress::new(wait_settings.json, wait_settings.verbose);
     let polling = async {
         tokio::select! {
-            ended = poll_until_done(&mut progress, poll) => ended,
+            result = poll_until_done(&mut progress, poll) => result,
             _ = tokio::signal::ctrl_c() => Err(Failure::GaveUp(format!("interrupted; {unfinished_message}"))),
         }
     };
-    let ended = match waiting.time_limit {
+    let result = match wait_settings.time_limit {
         None => polling.await,
         Some(limit) => {
-            let ended = tokio::time::timeout(limit, polling).await;
+            let result = tokio::time::timeout(limit, polling).await;
             let seconds = limit.as_secs_f64();
-            ended.unwrap_or_else(|_| {
+            result.unwrap_or_else(|_| {
                 Err(Failure::GaveUp(format!(
                     "after {seconds} s, {unfinished_message}"
                 )))
@@ -83,10 +83,10 @@ pub(crate) async fn until<Done>(
             std::process::exit(INTERRUPTED);
         }
     });
-    if matches!(ended, Err(Failure::GaveUp(_))) {
+    if matches!(result, Err(Failure::GaveUp(_))) {
         progress.abandon();
     }
-    ended
+    result
 }
 
 /// Polls with `poll` until it reports success or failure. Unlike `until`, it has no time limit and

@@ -13,23 +13,23 @@ pub(crate) fn rows(status: &ServiceStatus, plan: &str) -> Vec<Row> {
     let row = |name: &str, waiting: &Waiting| {
         Row::new(name, progress_of(&waiting.code), &waiting.text)
     };
-    let of_service = status.waiting.iter().map(|waiting| row("service", waiting));
+    let service_row = status.waiting.iter().map(|waiting| row("service", waiting));
     let plans = status
         .plans
         .iter()
         .filter(|summary| summary.name == plan && summary.has_work());
     // A restore reports that it waits for its safety backup even before the members that upload it
     // have started. Hide that reason until the cluster has formed.
-    let has_begun = |waiting: &&Waiting| {
+    let is_relevant = |waiting: &&Waiting| {
         waiting.code != "saving_replaced_data"
             || status.cluster.state == ClusterState::Formed
     };
-    let of_plan = plans
+    let plan_row = plans
         .filter_map(|summary| summary.waiting.as_ref())
-        .filter(has_begun)
+        .filter(is_relevant)
         .map(|waiting| row(plan, waiting));
-    of_service
-        .chain(of_plan)
+    service_row
+        .chain(plan_row)
         .chain(
             status
                 .pods
@@ -47,10 +47,10 @@ fn quota_row(status: &ServiceStatus, pod: &PodStatus) -> Option<Row> {
     let quota = conditions
         .iter()
         .find(|condition| condition.code == Code::RoleQuota)?;
-    let own = conditions.iter().find(|condition| {
+    let pod_condition = conditions.iter().find(|condition| {
         condition.subject.to_string() == pod.name && condition.remedies == quota.remedies
     })?;
-    Some(Row::new(&pod.name, Exceptional, &own.to_string()))
+    Some(Row::new(&pod.name, Exceptional, &pod_condition.to_string()))
 }
 
 fn member_row(pod: &PodStatus) -> Row {

@@ -22,13 +22,13 @@ impl PlanChanges {
     /// While a step only alternates between the statuses of waiting for an offer, each line is
     /// returned just once.
     pub(crate) fn new_lines(&mut self, name: &str, plan: &PlanInfo) -> Vec<String> {
-        let now = parts(name, plan);
-        if has_progressed(&self.last, &now) {
+        let current = parts(name, plan);
+        if has_progressed(&self.last, &current) {
             self.printed = PrintedLines::default();
         }
-        let mut lines = changes(&self.last, &now);
+        let mut lines = changes(&self.last, &current);
         lines.retain(|line| self.printed.is_new(line));
-        self.last = now;
+        self.last = current;
         lines
     }
 }
@@ -43,12 +43,13 @@ impl PrintedLines {
     pub(crate) fn is_new(&mut self, line: &str) -> bool {
         let words: Vec<&str> = line.split_whitespace().collect();
         let is_of = |index: usize| words.get(index) == Some(&"of");
-        let kept = words.iter().enumerate().filter(|(index, word)| {
-            let counts = is_of(index + 1) || is_of(index.wrapping_sub(1));
-            counts || !is_number(word)
+        let significant_words = words.iter().enumerate().filter(|(index, word)| {
+            let is_part_of_count = is_of(index + 1) || is_of(index.wrapping_sub(1));
+            is_part_of_count || !is_number(word)
         });
-        let kept: Vec<&str> = kept.map(|(_, word)| *word).collect();
-        self.0.insert(kept.join(" "))
+        let significant_words: Vec<&str> =
+            significant_words.map(|(_, word)| *word).collect();
+        self.0.insert(significant_words.join(" "))
     }
 }
 
@@ -99,18 +100,18 @@ fn parts(name: &str, plan: &PlanInfo) -> Parts {
 
 /// Returns a line for each new or changed part of the plan, followed by a line for each removed
 /// part.
-fn changes(before: &Parts, now: &Parts) -> Vec<String> {
-    let new = now.iter().filter(|part| !before.contains(part));
+fn changes(before: &Parts, current: &Parts) -> Vec<String> {
+    let new = current.iter().filter(|part| !before.contains(part));
     let new = new.map(|(part, state)| format!("{part}: {state}"));
     let gone = before.iter().map(|(part, _)| part);
-    let gone = gone.filter(|part| now.iter().all(|(it, _)| it != *part));
+    let gone = gone.filter(|part| current.iter().all(|(it, _)| it != *part));
     new.chain(gone.map(|part| format!("{part}: removed from the plan")))
         .collect()
 }
 
 /// Whether the plan has made progress: some part has changed to a status that is not in
 /// `OFFER_WAIT_STATUSES`.
-fn has_progressed(before: &Parts, now: &Parts) -> bool {
+fn has_progressed(before: &Parts, current: &Parts) -> bool {
     let statuses = |parts: &Parts| {
         let parts = parts.iter().map(|(part, state)| {
             let status = state.split(':').next().unwrap_or_default();
@@ -119,8 +120,10 @@ fn has_progressed(before: &Parts, now: &Parts) -> bool {
         parts.collect::<Vec<_>>()
     };
     let before = statuses(before);
-    let mut other = statuses(now).into_iter().filter(|it| !before.contains(it));
-    other.any(|(_, status)| !OFFER_WAIT_STATUSES.contains(&status.as_str()))
+    let mut changed = statuses(current)
+        .into_iter()
+        .filter(|it| !before.contains(it));
+    changed.any(|(_, status)| !OFFER_WAIT_STATUSES.contains(&status.as_str()))
 }
 
 #[cfg(test)]
@@ -207,23 +210,24 @@ mod tests {
         let waits = |status, why| plan_of("PENDING", &[("a", status, Some(why))]);
         let received = waits("PENDING", "3 offers received");
         let refused = waits("PREPARED", "no offer is suitable (2 agents refused)");
-        let mut news = PlanChanges::default();
-        assert_eq!(news.new_lines("p", &received).len(), 3);
-        assert_eq!(news.new_lines("p", &refused).len(), 1);
+        let mut plan_changes = PlanChanges::default();
+        assert_eq!(plan_changes.new_lines("p", &received).len(), 3);
+        assert_eq!(plan_changes.new_lines("p", &refused).len(), 1);
         for _ in 0..2 {
             let fewer = waits("PENDING", "2 offers received");
-            assert_eq!(news.new_lines("p", &fewer), [""; 0]);
-            assert_eq!(news.new_lines("p", &refused), [""; 0]);
+            assert_eq!(plan_changes.new_lines("p", &fewer), [""; 0]);
+            assert_eq!(plan_changes.new_lines("p", &refused), [""; 0]);
         }
         let other = waits("PREPARED", "no offer is suitable (port 2379 is in use)");
-        assert_eq!(news.new_lines("p", &other).len(), 1);
+        assert_eq!(plan_changes.new_lines("p", &other).len(), 1);
         // After a launch, a line that was suppressed before is reported again.
         assert_eq!(
-            news.new_lines("p", &waits("STARTING", "starting etcd"))
+            plan_changes
+                .new_lines("p", &waits("STARTING", "starting etcd"))
                 .len(),
             1
         );
-        assert_eq!(news.new_lines("p", &received).len(), 1);
+        assert_eq!(plan_changes.new_lines("p", &received).len(), 1);
     }
 
     #[test]

@@ -271,7 +271,7 @@ impl Progress {
             .map(|row| row.name.len())
             .max()
             .unwrap_or_default();
-        let (mut finished, mut begun) = (Vec::new(), Vec::new());
+        let (mut idle_lines, mut busy_lines) = (Vec::new(), Vec::new());
         for row in rows {
             let state = self
                 .rows
@@ -282,9 +282,9 @@ impl Progress {
             match &self.target {
                 Target::Hidden => {}
                 Target::Lines if state.is_idle() => {
-                    finished.extend(state.new_line(shows_reason))
+                    idle_lines.extend(state.new_line(shows_reason))
                 }
-                Target::Lines => begun.extend(state.new_line(shows_reason)),
+                Target::Lines => busy_lines.extend(state.new_line(shows_reason)),
                 Target::Terminal(bars) => {
                     let bar = state
                         .bar
@@ -294,7 +294,7 @@ impl Progress {
                 }
             }
         }
-        [finished, begun].concat()
+        [idle_lines, busy_lines].concat()
     }
 
     fn clear(&mut self) {

@@ -1,6 +1,6 @@
 //! Wraps text at word boundaries, whereas a terminal would break lines in the middle of a word.
 //!
-//! The `textwrap` crate would replace only the function `rows`, and need as many lines for its
+//! The `textwrap` crate would replace only the function `wrap_line`, and need as many lines for its
 //! options. The hanging indent and the rule that commands are never split would remain here.
 //! `textwrap` also indents all rows equally, while a long command needs a smaller indent to fit.
 
@@ -69,12 +69,12 @@ fn rows(line: &str, columns: usize) -> Vec<String> {
 /// without inserting a line break.
 fn words(line: &str) -> impl Iterator<Item = &str> {
     // An unmatched backtick does not begin a command.
-    let mut paired = line.matches('`').count() / 2 * 2;
+    let mut backticks_left = line.matches('`').count() / 2 * 2;
     line.split_inclusive(move |letter| {
         if letter == '`' {
-            paired = paired.saturating_sub(1);
+            backticks_left = backticks_left.saturating_sub(1);
         }
-        letter == ' ' && paired.is_multiple_of(2)
+        letter == ' ' && backticks_left.is_multiple_of(2)
     })
 }
 

@@ -13,48 +13,48 @@ fn a_plan_command_that_changes_nothing() {
     let refused = response("208 Already Reported", TEXT, "Command has already been");
     let plan = PLAN.replace("STATUS", "COMPLETE");
     let stand_in = StandIn::answering(&[refused, response("200 OK", JSON, &plan)]);
-    let words = format!("plan pause deploy agents --url {}", stand_in.url());
-    let ended = run(&words, &[]);
+    let command_line = format!("plan pause deploy agents --url {}", stand_in.url());
+    let outcome = run(&command_line, &[]);
     let expected = "Cannot execute command. The phase has completed\n";
-    assert!(ended.error.ends_with(expected), "{}", ended.error);
-    assert_eq!(ended.code, 1);
+    assert!(outcome.error.ends_with(expected), "{}", outcome.error);
+    assert_eq!(outcome.code, 1);
     assert_eq!(stand_in.asked()[1], "GET /v1/plans/deploy HTTP/1.1");
 }
 
 #[test]
 fn a_snapshot_that_is_not_there_is_named() {
     let stand_in = StandIn::answering(&[""; 0]);
-    let ended = run(
+    let outcome = run(
         &format!("backup import no.db --url {}", stand_in.url()),
         &[],
     );
     assert!(
-        ended.error.contains("cannot read no.db: "),
+        outcome.error.contains("cannot read no.db: "),
         "{}",
-        ended.error
+        outcome.error
     );
-    assert_eq!(ended.code, 64);
+    assert_eq!(outcome.code, 64);
 }
 
 /// A command is retried only if it has not reached the scheduler, which might otherwise have
 /// executed it already.
 #[test]
 fn a_command_waits_for_a_scheduler_that_starts() {
-    let taken = response("200 OK", JSON, r#"{"pod": "etcd-0", "tasks": []}"#);
-    let away = response("502 Bad Gateway", "text/html", "<html>");
-    let stand_in = StandIn::answering(&[&away, &taken]);
-    let words = "pod restart etcd-0 --url";
-    let ended = run(&format!("{words} {}", stand_in.url()), &[]);
-    let told = ended.error.matches("Trying again for up to 10 s").count();
-    assert_eq!((ended.code, told), (0, 1), "{}", ended.error);
+    let accepted = response("200 OK", JSON, r#"{"pod": "etcd-0", "tasks": []}"#);
+    let unavailable = response("502 Bad Gateway", "text/html", "<html>");
+    let stand_in = StandIn::answering(&[&unavailable, &accepted]);
+    let command_line = "pod restart etcd-0 --url";
+    let outcome = run(&format!("{command_line} {}", stand_in.url()), &[]);
+    let retry_notices = outcome.error.matches("Trying again for up to 10 s").count();
+    assert_eq!((outcome.code, retry_notices), (0, 1), "{}", outcome.error);
     assert_eq!(stand_in.asked().len(), 2);
 
     // A restore is not retried after a 502: it may have reached the scheduler, and data must not be
     // replaced twice.
-    let stand_in = StandIn::answering(&[&away]);
-    let ended = run(&format!("plan start restore --url {}", stand_in.url()), &[]);
-    assert!(!ended.error.contains("Trying again"), "{}", ended.error);
-    assert_ne!(ended.code, 0);
+    let stand_in = StandIn::answering(&[&unavailable]);
+    let outcome = run(&format!("plan start restore --url {}", stand_in.url()), &[]);
+    assert!(!outcome.error.contains("Trying again"), "{}", outcome.error);
+    assert_ne!(outcome.code, 0);
     assert!(stand_in.asked()[0].starts_with("POST "));
 
     // A refused connection is retried: the mock scheduler starts to listen only after the CLI's
@@ -66,16 +66,23 @@ fn a_command_waits_for_a_scheduler_that_starts() {
         let address = address.clone();
         move || {
             thread::sleep(Duration::from_millis(300));
-            StandIn::at(&address, &[taken]).asked()
+            StandIn::at(&address, &[accepted]).asked()
         }
     });
-    let ended = run(&format!("{words} http://{address} --json"), &[]);
-    assert_eq!((ended.code, ended.error.as_str()), (0, ""));
+    let outcome = run(&format!("{command_line} http://{address} --json"), &[]);
+    assert_eq!((outcome.code, outcome.error.as_str()), (0, ""));
     assert_eq!(later.join().unwrap().len(), 1);
 
-    let ended = run(&format!("{words} http://{address} --timeout 0.1"), &[]);
-    assert!(ended.error.contains("for up to 0.1 s"), "{}", ended.error);
-    assert_eq!(ended.code, 69);
+    let outcome = run(
+        &format!("{command_line} http://{address} --timeout 0.1"),
+        &[],
+    );
+    assert!(
+        outcome.error.contains("for up to 0.1 s"),
+        "{}",
+        outcome.error
+    );
+    assert_eq!(outcome.code, 69);
 }
 
 /// Returns a status response in which `plan` has one step, of which `complete` are done. `since_ms`
@@ -126,32 +133,42 @@ pub(crate) fn operation(state: &str, fields: &str) -> String {
 
 #[test]
 fn a_command_stays_until_its_operation_has_succeeded() {
-    let taken = started(&response("200 OK", JSON, r#"{"pod":"etcd-0","tasks":[]}"#));
+    let accepted = started(&response("200 OK", JSON, r#"{"pod":"etcd-0","tasks":[]}"#));
     // A complete plan does not end the wait, and neither does a restart of the scheduler.
     let done = status("recovery", 1, 1).replace("STARTING", "COMPLETE");
     let [running, succeeded] = ["running", "succeeded"].map(|state| operation(state, ""));
-    let away = response("503 Service Unavailable", TEXT, "");
+    let unavailable = response("503 Service Unavailable", TEXT, "");
     let answers = [
-        &taken, &running, &done, &away, &running, &done, &succeeded, &done,
+        &accepted,
+        &running,
+        &done,
+        &unavailable,
+        &running,
+        &done,
+        &succeeded,
+        &done,
     ];
     let stand_in = StandIn::answering(&answers);
-    let words = format!("pod replace etcd-0 --wait --url {}", stand_in.url());
-    let ended = run(&words, &[]);
-    assert_eq!(ended.code, 0, "{}", ended.error);
-    assert!(ended.out.starts_with("{\n  \"pod\": "), "{}", ended.out);
-    let lines: Vec<&str> = ended.error.lines().collect();
+    let command_line = format!("pod replace etcd-0 --wait --url {}", stand_in.url());
+    let outcome = run(&command_line, &[]);
+    assert_eq!(outcome.code, 0, "{}", outcome.error);
+    assert!(outcome.out.starts_with("{\n  \"pod\": "), "{}", outcome.out);
+    let lines: Vec<&str> = outcome.error.lines().collect();
     assert_eq!(lines.len(), 2, "{lines:?}");
     assert!(lines[0].ends_with("scheduler: reconnecting"), "{lines:?}");
     assert!(lines[1].starts_with("Plan recovery is complete. 1 of 1 voters"));
-    let asked = stand_in.asked();
-    assert_eq!(asked.len(), answers.len());
-    assert!(asked[1].starts_with("GET /v1/operations/7 "), "{asked:?}");
+    let requests = stand_in.asked();
+    assert_eq!(requests.len(), answers.len());
+    assert!(
+        requests[1].starts_with("GET /v1/operations/7 "),
+        "{requests:?}"
+    );
 
-    let stand_in = StandIn::answering(&[&taken, &running, &done]);
-    let words = "pod restart etcd-0 --wait --json --timeout 1 --url";
-    let ended = run(&format!("{words} {}", stand_in.url()), &[]);
-    let error: serde_json::Value = serde_json::from_str(&ended.error).unwrap();
-    assert_eq!((ended.code, &error["code"]), (75, &"gave_up".into()));
+    let stand_in = StandIn::answering(&[&accepted, &running, &done]);
+    let command_line = "pod restart etcd-0 --wait --json --timeout 1 --url";
+    let outcome = run(&format!("{command_line} {}", stand_in.url()), &[]);
+    let error: serde_json::Value = serde_json::from_str(&outcome.error).unwrap();
+    assert_eq!((outcome.code, &error["code"]), (75, &"gave_up".into()));
 }
 
 /// If the scheduler already has the options, the CLI asks for the operation that is rolling them
@@ -171,21 +188,21 @@ fn an_update_without_changes_follows_the_first_deployment() {
     ];
     let stand_in = StandIn::answering(&answers);
     let (options, url) = (file.path().display(), stand_in.url());
-    let ended = run(
+    let outcome = run(
         &format!("update start --options {options} --wait --url {url}"),
         &[],
     );
-    assert_eq!(ended.code, 0, "{}", ended.error);
+    assert_eq!(outcome.code, 0, "{}", outcome.error);
     assert!(
-        ended.error.contains("waiting for the members to serve"),
+        outcome.error.contains("waiting for the members to serve"),
         "{}",
-        ended.error
+        outcome.error
     );
-    let asked = stand_in.asked();
-    assert_eq!(asked.len(), answers.len());
+    let requests = stand_in.asked();
+    assert_eq!(requests.len(), answers.len());
     assert!(
-        asked[1].starts_with("POST /v1/configurations/target/operation "),
-        "{asked:?}"
+        requests[1].starts_with("POST /v1/configurations/target/operation "),
+        "{requests:?}"
     );
 }
 
@@ -199,12 +216,12 @@ fn an_update_ends_at_the_pause_of_a_tls_switch() {
     let stand_in =
         StandIn::answering(&[&started(&changed), &paused, &status("update", 1, 1)]);
     let (options, url) = (file.path().display(), stand_in.url());
-    let ended = run(
+    let outcome = run(
         &format!("update start --options {options} --wait --url {url}"),
         &[],
     );
     assert_eq!(
-        (ended.code, ended.error.as_str()),
+        (outcome.code, outcome.error.as_str()),
         (1, "dcos-etcd: paused: use https\n")
     );
 }
@@ -219,45 +236,66 @@ fn refused(code: &str, why: &str) -> String {
 #[test]
 fn a_drain_that_is_waited_for_ends_when_the_host_may_be_deleted() {
     let answer = r#"{"host":"10.0.0.3","message":"10.0.0.3 may be deleted"}"#;
-    let yes = response("200 OK", JSON, answer);
-    let [first, moves] =
+    let deletable = response("200 OK", JSON, answer);
+    let [other_pod_moves, moves] =
         ["etcd-0 moves", "etcd-2 moves"].map(|it| refused("not_yet", it));
-    let [quorum, stays] =
+    let [no_quorum, stays] =
         ["no quorum", "etcd-2 is there"].map(|it| refused("not_now", it));
-    let [drain, ask] = ["POST /v1/agents/h/drain", "GET /v1/agents/h/may-delete"];
-    let check = |answers: &[&String], code: i32, asked: &[&str], said: &str| {
+    let [drain, may_delete] = ["POST /v1/agents/h/drain", "GET /v1/agents/h/may-delete"];
+    let check = |answers: &[&String],
+                 code: i32,
+                 expected_requests: &[&str],
+                 expected_text: &str| {
         let stand_in = StandIn::answering(answers);
-        let ended = run(
+        let outcome = run(
             &format!("agent drain h --wait --url {}", stand_in.url()),
             &[],
         );
-        assert_eq!(ended.code, code, "{}", ended.error);
-        assert!((ended.out + &ended.error).contains(said), "{said}");
-        let really = stand_in.asked();
-        assert_eq!(really.len(), asked.len(), "{really:?}");
-        for (really, asked) in really.iter().zip(asked) {
-            assert!(really.starts_with(asked), "{really}");
+        assert_eq!(outcome.code, code, "{}", outcome.error);
+        assert!(
+            (outcome.out + &outcome.error).contains(expected_text),
+            "{expected_text}"
+        );
+        let actual = stand_in.asked();
+        assert_eq!(actual.len(), expected_requests.len(), "{actual:?}");
+        for (actual, expected) in actual.iter().zip(expected_requests) {
+            assert!(actual.starts_with(expected), "{actual}");
         }
     };
     // At first the drain is refused, because a pod is still moving off another host. The CLI
     // retries it.
     let (get_status, busy) = ("GET /v1/status", status("recovery", 0, 1));
-    let asked = [drain, drain, ask, get_status, ask, get_status, ask];
-    let answers = [&first, &yes, &moves, &busy, &moves, &busy, &yes];
-    check(&answers, 0, &asked, "10.0.0.3 may be deleted");
+    let expected_requests = [
+        drain, drain, may_delete, get_status, may_delete, get_status, may_delete,
+    ];
+    let answers = [
+        &other_pod_moves,
+        &deletable,
+        &moves,
+        &busy,
+        &moves,
+        &busy,
+        &deletable,
+    ];
+    check(&answers, 0, &expected_requests, "10.0.0.3 may be deleted");
     // The drain is refused, but the host has no pod, so it may be deleted.
-    check(&[&stays, &yes], 0, &[drain, ask], "may be deleted");
+    check(
+        &[&stays, &deletable],
+        0,
+        &[drain, may_delete],
+        "may be deleted",
+    );
     // The pod stays on the host, because no other agent has capacity for it.
     check(
-        &[&yes, &moves, &busy, &stays],
+        &[&deletable, &moves, &busy, &stays],
         1,
-        &[drain, ask, get_status, ask],
+        &[drain, may_delete, get_status, may_delete],
         "etcd-2 is there",
     );
     check(
-        &[&quorum, &stays],
+        &[&no_quorum, &stays],
         1,
-        &[drain, ask],
+        &[drain, may_delete],
         "etcd-2 is there\n- no quorum",
     );
 }
@@ -275,8 +313,8 @@ fn a_host_may_be_deleted_if_the_scheduler_says_so() {
         (response("503 Service Unavailable", TEXT, ""), 69),
     ] {
         let stand_in = StandIn::answering(&[&answer]);
-        let ended = run(&format!("agent may-delete h --url {}", stand_in.url()), &[]);
-        assert_eq!(ended.code, code, "{answer}");
+        let outcome = run(&format!("agent may-delete h --url {}", stand_in.url()), &[]);
+        assert_eq!(outcome.code, code, "{answer}");
     }
 }
 
@@ -284,8 +322,11 @@ fn a_host_may_be_deleted_if_the_scheduler_says_so() {
 /// command that refreshes it.
 #[test]
 fn no_cache_is_asked_for() {
-    for words in ["debug state refresh_cache", "debug state refresh-cache"] {
-        assert!(run(words, &[]).out.contains("has no cache"), "{words}");
+    for command_line in ["debug state refresh_cache", "debug state refresh-cache"] {
+        assert!(
+            run(command_line, &[]).out.contains("has no cache"),
+            "{command_line}"
+        );
     }
 }
 
@@ -307,12 +348,12 @@ fn backup_create_waits_for_a_takeover_and_reports_the_interruption() {
         &standing_by,
         &response("404 Not Found", JSON, unknown),
     ]);
-    let ended = run("backup create", &[("ETCDFW_URL", &stand_in.url())]);
-    assert_eq!(ended.code, 1, "{}", ended.error);
+    let outcome = run("backup create", &[("ETCDFW_URL", &stand_in.url())]);
+    assert_eq!(outcome.code, 1, "{}", outcome.error);
     assert!(
-        ended.error.contains("backup b1 was interrupted"),
+        outcome.error.contains("backup b1 was interrupted"),
         "{}",
-        ended.error
+        outcome.error
     );
 }
 
@@ -327,8 +368,12 @@ fn the_dry_run_of_state_restore_waits_for_the_lock() {
     );
     let stand_in =
         StandIn::answering(&[&standing_by, &refused("not_now", "there is no copy")]);
-    let ended = run("state restore --yes", &[("ETCDFW_URL", &stand_in.url())]);
-    assert!(ended.error.contains("there is no copy"), "{}", ended.error);
+    let outcome = run("state restore --yes", &[("ETCDFW_URL", &stand_in.url())]);
+    assert!(
+        outcome.error.contains("there is no copy"),
+        "{}",
+        outcome.error
+    );
 }
 
 #[test]
@@ -344,11 +389,13 @@ fn backup_create_joins_the_schedulers_own_verification() {
         &backup(r#", "is_being_verified": true"#),
         &backup(r#", "verified": {"at_ms": 2}"#),
     ]);
-    let ended = run("backup create --verify", &[("ETCDFW_URL", &stand_in.url())]);
-    assert_eq!(ended.code, 0, "{}", ended.error);
-    let asked = stand_in.asked();
+    let outcome = run("backup create --verify", &[("ETCDFW_URL", &stand_in.url())]);
+    assert_eq!(outcome.code, 0, "{}", outcome.error);
+    let requests = stand_in.asked();
     assert!(
-        asked[3..].iter().all(|request| request.starts_with("GET ")),
-        "{asked:?}"
+        requests[3..]
+            .iter()
+            .all(|request| request.starts_with("GET ")),
+        "{requests:?}"
     );
 }

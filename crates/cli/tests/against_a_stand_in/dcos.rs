@@ -34,16 +34,21 @@ fn described() -> String {
 
 /// Runs the CLI against a mock DC/OS that gives `answers` in order, and asserts that all were
 /// requested. Returns the result and the requests.
-fn through_dcos(words: &str, answers: &[&String]) -> (Ended, Vec<String>) {
+fn through_dcos(command_line: &str, answers: &[&String]) -> (Ended, Vec<String>) {
     let stand_in = StandIn::answering(answers);
     let url = stand_in.url();
-    let ended = run(
-        words,
+    let outcome = run(
+        command_line,
         &[("DCOS_URL", url.as_str()), ("DCOS_ACS_TOKEN", "jwt")],
     );
-    let asked = stand_in.asked();
-    assert_eq!(asked.len(), answers.len(), "{asked:#?} {}", ended.error);
-    (ended, asked)
+    let requests = stand_in.asked();
+    assert_eq!(
+        requests.len(),
+        answers.len(),
+        "{requests:#?} {}",
+        outcome.error
+    );
+    (outcome, requests)
 }
 
 #[test]
@@ -52,18 +57,18 @@ fn an_update_waits_for_the_health_check_and_then_for_the_new_scheduler() {
     let (starting, healthy, outdated) =
         (app(CURRENT, false), app(CURRENT, true), app(OLD, true));
     let [busy, done] = [0, 1].map(|complete| status("update", complete, 9));
-    let (options, taken) = (ok(r#"{"options": {}}"#), ok("{}"));
-    let words = format!("update start --options {} --wait", file.path().display());
-    let (ended, asked) = through_dcos(
-        &words,
+    let (options, accepted) = (ok(r#"{"options": {}}"#), ok("{}"));
+    let command_line = format!("update start --options {} --wait", file.path().display());
+    let (outcome, requests) = through_dcos(
+        &command_line,
         &[
             &starting,
             &healthy,
             &described(),
             &options,
             &changed,
-            &taken,
-            &taken,
+            &accepted,
+            &accepted,
             &outdated,
             &starting,
             &no_route(),
@@ -74,20 +79,20 @@ fn an_update_waits_for_the_health_check_and_then_for_the_new_scheduler() {
             &done,
         ],
     );
-    assert_eq!(ended.code, 0, "{}", ended.error);
+    assert_eq!(outcome.code, 0, "{}", outcome.error);
     assert!(
-        asked[5]
+        requests[5]
             .contains("/configurations/b/announcement?options=etcd.heartbeat_interval ")
-            && asked[6].starts_with("POST /cosmos/service/update"),
-        "{asked:#?}"
+            && requests[6].starts_with("POST /cosmos/service/update"),
+        "{requests:#?}"
     );
     assert!(
-        ended.out.contains("DC/OS restarts the scheduler"),
+        outcome.out.contains("DC/OS restarts the scheduler"),
         "{}",
-        ended.out
+        outcome.out
     );
     let waits = "scheduler: reconnecting";
-    assert_eq!(ended.error.matches(waits).count(), 1, "{}", ended.error);
+    assert_eq!(outcome.error.matches(waits).count(), 1, "{}", outcome.error);
 }
 
 /// The old scheduler reports its own, earlier update as complete, so the CLI must wait for a
@@ -99,9 +104,9 @@ fn without_marathon_the_new_scheduler_is_told_by_its_connection() {
     let forbidden = response("403 Forbidden", TEXT, "");
     let unavailable = response("503 Service Unavailable", TEXT, "");
     let [old, new] = [5, 9].map(|since_ms| status("update", 1, since_ms));
-    let words = format!("update start --options {} --wait", file.path().display());
-    let (ended, _) = through_dcos(
-        &words,
+    let command_line = format!("update start --options {} --wait", file.path().display());
+    let (outcome, _) = through_dcos(
+        &command_line,
         &[
             &forbidden,
             &described(),
@@ -122,11 +127,11 @@ fn without_marathon_the_new_scheduler_is_told_by_its_connection() {
             &new,
         ],
     );
-    assert_eq!(ended.code, 0, "{}", ended.error);
+    assert_eq!(outcome.code, 0, "{}", outcome.error);
     assert!(
-        ended.out.contains("etcd.heartbeat_interval"),
+        outcome.out.contains("etcd.heartbeat_interval"),
         "{}",
-        ended.out
+        outcome.out
     );
 }
 
@@ -135,8 +140,8 @@ fn without_marathon_the_new_scheduler_is_told_by_its_connection() {
 #[test]
 fn a_step_back_through_dcos() {
     let (changed, _) = change();
-    let (options, taken) = (ok(r#"{"options": {}}"#), ok("{}"));
-    let (ended, asked) = through_dcos(
+    let (options, accepted) = (ok(r#"{"options": {}}"#), ok("{}"));
+    let (outcome, requests) = through_dcos(
         "update cancel",
         &[
             &app(CURRENT, true),
@@ -144,18 +149,18 @@ fn a_step_back_through_dcos() {
             &described(),
             &options,
             &changed,
-            &taken,
-            &taken,
+            &accepted,
+            &accepted,
         ],
     );
-    assert_eq!(ended.code, 0, "{}", ended.error);
-    assert!(ended.out.contains("Update started"), "{}", ended.out);
+    assert_eq!(outcome.code, 0, "{}", outcome.error);
+    assert!(outcome.out.contains("Update started"), "{}", outcome.out);
     let before = "target?previous=true&dry_run=true ";
-    assert!(asked[1].contains(before), "{}", asked[1]);
+    assert!(requests[1].contains(before), "{}", requests[1]);
     let whole = r#"{"etcd":{"heartbeat_interval":200},"node":{"count":5}}"#;
-    assert!(asked[4].ends_with(whole), "{}", asked[4]);
+    assert!(requests[4].ends_with(whole), "{}", requests[4]);
     let sent = r#""options":{"etcd":{"heartbeat_interval":200}}"#;
-    assert!(asked[6].contains(sent), "{}", asked[6]);
+    assert!(requests[6].contains(sent), "{}", requests[6]);
 }
 
 #[test]
@@ -181,22 +186,26 @@ fn cosmos_is_skipped_only_if_the_scheduler_has_refused_nothing() {
         (vec![&with_conditions(Vec::new())], false),
         (vec![&with_conditions(vec![refused]), &ok("{}")], true),
     ] {
-        let (ended, asked) = through_dcos(
+        let (outcome, requests) = through_dcos(
             "update start --set node.count=5",
             &[&preview[..], &rest].concat(),
         );
-        assert_eq!(ended.code, 0, "{}", ended.error);
-        assert!(ended.out.starts_with("Nothing changes"), "{}", ended.out);
+        assert_eq!(outcome.code, 0, "{}", outcome.error);
+        assert!(
+            outcome.out.starts_with("Nothing changes"),
+            "{}",
+            outcome.out
+        );
         let is_update =
             |request: &String| request.starts_with("POST /cosmos/service/update");
-        assert_eq!(asked.iter().any(is_update), calls_cosmos);
+        assert_eq!(requests.iter().any(is_update), calls_cosmos);
     }
 }
 
 #[test]
 fn an_update_that_the_scheduler_has_not_received_is_not_complete() {
     let outdated = app(OLD, true);
-    for (words, answer, expected) in [
+    for (command_line, answer, expected) in [
         ("update status", plan(""), "(PENDING)"),
         (
             "plan status deploy --json",
@@ -206,14 +215,18 @@ fn an_update_that_the_scheduler_has_not_received_is_not_complete() {
         ("status", status("update", 1, 1), "has not received"),
         ("status --json", status("update", 1, 1), "has not received"),
     ] {
-        let (ended, _) = through_dcos(words, &[&answer, &outdated]);
-        assert!(ended.out.contains(expected), "{words}: {}", ended.out);
+        let (outcome, _) = through_dcos(command_line, &[&answer, &outdated]);
         assert!(
-            ended
+            outcome.out.contains(expected),
+            "{command_line}: {}",
+            outcome.out
+        );
+        assert!(
+            outcome
                 .out
                 .contains("`dcos marathon app restart --force /etcd`"),
             "{}",
-            ended.out
+            outcome.out
         );
     }
 }
@@ -225,16 +238,16 @@ fn a_command_waits_for_the_route_of_an_app_that_marathon_has() {
         JSON,
         r#"{"code": "not_checked", "message": "not yet"}"#,
     );
-    let taken = ok(r#"{"pod": "etcd-0", "tasks": []}"#);
-    let (ended, _) = through_dcos(
+    let accepted = ok(r#"{"pod": "etcd-0", "tasks": []}"#);
+    let (outcome, _) = through_dcos(
         "pod restart etcd-0",
-        &[&no_route(), &app(CURRENT, false), &unchecked, &taken],
+        &[&no_route(), &app(CURRENT, false), &unchecked, &accepted],
     );
-    assert_eq!(ended.code, 0, "{}", ended.error);
+    assert_eq!(outcome.code, 0, "{}", outcome.error);
     assert!(
-        ended.error.contains("Trying again for up to 90 s"),
+        outcome.error.contains("Trying again for up to 90 s"),
         "{}",
-        ended.error
+        outcome.error
     );
 }
 
@@ -251,16 +264,20 @@ fn a_replacement_of_unreadable_options_goes_to_the_scheduler_first() {
         &ok("{}"),
         &ok("{}"),
     ];
-    let words = format!("update start --replace --options {}", file.path().display());
-    let (ended, asked) = through_dcos(&words, &answers);
-    assert_eq!(ended.code, 0, "{}", ended.error);
-    assert!(asked[3].contains("target?replace=true "), "{asked:#?}");
+    let command_line =
+        format!("update start --replace --options {}", file.path().display());
+    let (outcome, requests) = through_dcos(&command_line, &answers);
+    assert_eq!(outcome.code, 0, "{}", outcome.error);
     assert!(
-        asked[5].starts_with("POST /cosmos/service/update"),
-        "{asked:#?}"
+        requests[3].contains("target?replace=true "),
+        "{requests:#?}"
     );
-    let (ended, _) = through_dcos(&format!("{words} --dry-run"), &answers[..3]);
-    assert_eq!(ended.code, 0, "{}", ended.error);
+    assert!(
+        requests[5].starts_with("POST /cosmos/service/update"),
+        "{requests:#?}"
+    );
+    let (outcome, _) = through_dcos(&format!("{command_line} --dry-run"), &answers[..3]);
+    assert_eq!(outcome.code, 0, "{}", outcome.error);
 }
 
 #[test]
@@ -271,7 +288,7 @@ fn an_upgrade_can_set_an_option_that_only_the_next_version_knows() {
         "package": {"version": "1", "config": config}, "userProvidedOptions": {"node": {"count": 5}},
     });
     let (changed, _) = change();
-    let (ended, asked) = through_dcos(
+    let (outcome, requests) = through_dcos(
         "update start --package-version=2 --set etcd.reclaim_history=false",
         &[
             &app(CURRENT, true),
@@ -282,9 +299,13 @@ fn an_upgrade_can_set_an_option_that_only_the_next_version_knows() {
             &ok("{}"),
         ],
     );
-    assert_eq!(ended.code, 0, "{}", ended.error);
-    assert!(ended.out.contains("etcd.reclaim_history"), "{}", ended.out);
-    let (preview, update) = (&asked[3], &asked[5]);
+    assert_eq!(outcome.code, 0, "{}", outcome.error);
+    assert!(
+        outcome.out.contains("etcd.reclaim_history"),
+        "{}",
+        outcome.out
+    );
+    let (preview, update) = (&requests[3], &requests[5]);
     assert!(
         preview.contains("count") && !preview.contains("reclaim_history"),
         "{preview}"
@@ -297,23 +318,23 @@ fn an_upgrade_from_2_0_0_can_keep_the_minor_version_of_etcd() {
     let described = ok(
         &json!({"package": {"version": "2.0.0"}, "userProvidedOptions": {}}).to_string(),
     );
-    let (app, (changed, _), taken) = (app(CURRENT, true), change(), ok("{}"));
+    let (app, (changed, _), accepted) = (app(CURRENT, true), change(), ok("{}"));
     let options = ok(r#"{"options": {}}"#);
-    let words = "update start --package-version=2.1.0 --set etcd.version=3.6";
-    let (ended, asked) = through_dcos(
-        words,
-        &[&app, &described, &options, &changed, &taken, &taken],
+    let command_line = "update start --package-version=2.1.0 --set etcd.version=3.6";
+    let (outcome, requests) = through_dcos(
+        command_line,
+        &[&app, &described, &options, &changed, &accepted, &accepted],
     );
-    assert_eq!(ended.code, 0, "{}", ended.error);
+    assert_eq!(outcome.code, 0, "{}", outcome.error);
     assert!(
-        !asked[3].contains("3.6") && asked[5].contains(r#""version":"3.6""#),
-        "{asked:#?}"
+        !requests[3].contains("3.6") && requests[5].contains(r#""version":"3.6""#),
+        "{requests:#?}"
     );
 
-    let (ended, _) = through_dcos(&format!("{words}.17"), &[&app, &described]);
+    let (outcome, _) = through_dcos(&format!("{command_line}.17"), &[&app, &described]);
     assert!(
-        ended.code != 0 && ended.error.contains("Use 3.6 to keep"),
+        outcome.code != 0 && outcome.error.contains("Use 3.6 to keep"),
         "{}",
-        ended.error
+        outcome.error
     );
 }

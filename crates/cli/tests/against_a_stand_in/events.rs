@@ -33,8 +33,13 @@ fn the_tail_starts_after_the_last_event_that_is_left_out() {
         ("--tail 1 --since 2", "?since=4"),
     ] {
         let stand_in = StandIn::answering(&[list(&events, false), list(&[], false)]);
-        let ended = run(&format!("events {flags} --url {}", stand_in.url()), &[]);
-        assert_eq!((ended.code, ended.out.as_str()), (0, ""), "{}", ended.error);
+        let outcome = run(&format!("events {flags} --url {}", stand_in.url()), &[]);
+        assert_eq!(
+            (outcome.code, outcome.out.as_str()),
+            (0, ""),
+            "{}",
+            outcome.error
+        );
         assert_eq!(
             stand_in.asked()[1],
             format!("GET /v1/events{query} HTTP/1.1")
@@ -50,9 +55,9 @@ fn a_gap_stands_where_events_are_missing() {
     }
     events[1]["why"] = json!("a crash");
     let line = |since: u64, number: usize| {
-        let (ended, _) =
+        let (outcome, _) =
             against(&format!("events --since {since}"), &list(&events, true));
-        ended.out.lines().nth(number).unwrap().to_owned()
+        outcome.out.lines().nth(number).unwrap().to_owned()
     };
     assert_eq!(
         line(2, 1),

@@ -70,7 +70,7 @@ impl Row {
             "ETCDFW_URL"
         };
         let mut unexpected = Vec::new();
-        let ended = with_handler(
+        let outcome = with_handler(
             |request| {
                 let reply = self.reply(request).unwrap_or_else(|| {
                     unexpected.push(request.to_owned());
@@ -80,12 +80,13 @@ impl Row {
             },
             |url| run(&words, &[(url_variable, &url), ("DCOS_ACS_TOKEN", "jwt")]),
         );
-        let is_right =
-            ended.code != 0 && ended.error.contains(self.cause) && unexpected.is_empty();
-        (!is_right).then(|| {
+        let has_failed_as_expected = outcome.code != 0
+            && outcome.error.contains(self.cause)
+            && unexpected.is_empty();
+        (!has_failed_as_expected).then(|| {
             format!(
                 "`{command}` has to fail with {:?}. Exit code {}, unexpected requests {unexpected:?}, stderr:\n{}",
-                self.cause, ended.code, ended.error
+                self.cause, outcome.code, outcome.error
             )
         })
     }
@@ -127,11 +128,12 @@ fn each_waiting_command_has_a_row() {
     };
     let rows = rows::all();
     for (command, help) in reference::commands() {
-        let mut own = rows.iter().filter(|row| row.command == command);
+        let mut command_cases = rows.iter().filter(|row| row.command == command);
         let is_covered = if help.lines().any(lists_wait) {
-            own.any(|row| row.arguments.contains("--wait"))
+            command_cases.any(|row| row.arguments.contains("--wait"))
         } else {
-            own.next().is_some() || NOT_WAITING.split(", ").any(|words| words == command)
+            command_cases.next().is_some()
+                || NOT_WAITING.split(", ").any(|words| words == command)
         };
         assert!(
             is_covered,

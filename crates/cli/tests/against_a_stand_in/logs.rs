@@ -25,18 +25,19 @@ fn a_log_is_followed_over_restarts() {
         response("404 Not Found", TEXT, "Pod etcd-1 not found"),
     ]);
     let words = "logs etcd-1 --follow --lines 1 --executor --url";
-    let ended = run(&format!("{words} {}", stand_in.url()), &[]);
-    assert_eq!(ended.out, "{\"msg\":\"a\"}\nb\n");
-    for told in [
+    let outcome = run(&format!("{words} {}", stand_in.url()), &[]);
+    assert_eq!(outcome.out, "{\"msg\":\"a\"}\nb\n");
+    for message in [
         "; trying again\n",
         "dcos-etcd: etcd-1 was launched again, on h2. Its new log follows.\n",
         "error: Pod etcd-1 not found\n",
     ] {
-        let count = ended.error.matches(told).count();
-        assert_eq!(count, 1, "{told}: {}", ended.error);
+        let count = outcome.error.matches(message).count();
+        assert_eq!(count, 1, "{message}: {}", outcome.error);
     }
-    assert_eq!(ended.code, 1);
-    let asked = |rest| format!("GET /v1/pod/etcd-1/logs?executor=true&{rest} HTTP/1.1");
+    assert_eq!(outcome.code, 1);
+    let request_line =
+        |rest| format!("GET /v1/pod/etcd-1/logs?executor=true&{rest} HTTP/1.1");
     let expected = [
         "lines=1",
         "after=x%2F1",
@@ -44,16 +45,16 @@ fn a_log_is_followed_over_restarts() {
         "after=y%2F0",
         "after=y%2F2",
     ];
-    assert_eq!(stand_in.asked(), expected.map(asked));
+    assert_eq!(stand_in.asked(), expected.map(request_line));
 }
 
 #[test]
 fn without_lines_somebody_is_told_where_to_look() {
     let stand_in = StandIn::answering(&[log_response(&[], "x", [false, false])]);
-    let ended = run(&format!("logs etcd-1 --url {}", stand_in.url()), &[]);
-    assert_eq!((ended.code, ended.out.as_str()), (0, ""));
-    let told = "See `logs etcd-1 --executor`";
-    assert!(ended.error.contains(told), "{}", ended.error);
+    let outcome = run(&format!("logs etcd-1 --url {}", stand_in.url()), &[]);
+    assert_eq!((outcome.code, outcome.out.as_str()), (0, ""));
+    let message = "See `logs etcd-1 --executor`";
+    assert!(outcome.error.contains(message), "{}", outcome.error);
 }
 
 /// `logs --follow` exits when its stdout is closed, even while there are no new lines to write.
@@ -67,7 +68,7 @@ fn a_reader_that_goes_away_ends_it() {
         .spawn()
         .unwrap();
     drop(child.stdout.take());
-    let ended = child.wait_with_output().unwrap();
-    let error = String::from_utf8(ended.stderr).unwrap();
-    assert_eq!((ended.status.code(), error.as_str()), (Some(0), ""));
+    let outcome = child.wait_with_output().unwrap();
+    let error = String::from_utf8(outcome.stderr).unwrap();
+    assert_eq!((outcome.status.code(), error.as_str()), (Some(0), ""));
 }

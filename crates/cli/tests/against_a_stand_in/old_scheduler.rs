@@ -30,20 +30,27 @@ fn reply(request: &str) -> Vec<u8> {
 
 /// Runs a command against a mock scheduler of the given version. Returns the result, and the
 /// requests that were not read-only.
-fn run_against(version: &str, url_variable: &str, words: &str) -> (Ended, Vec<String>) {
-    let mut changing = Vec::new();
+fn run_against(
+    version: &str,
+    url_variable: &str,
+    command_line: &str,
+) -> (Ended, Vec<String>) {
+    let mut mutating_requests = Vec::new();
     let handler = |request: &str| {
         if !request.starts_with("GET ")
             && !request.starts_with("POST /cosmos/service/describe")
         {
-            changing.push(request.to_owned());
+            mutating_requests.push(request.to_owned());
         }
         reply(request)
     };
-    let ended = with_release(version, handler, |url| {
-        run(words, &[(url_variable, &url), ("DCOS_ACS_TOKEN", "jwt")])
+    let outcome = with_release(version, handler, |url| {
+        run(
+            command_line,
+            &[(url_variable, &url), ("DCOS_ACS_TOKEN", "jwt")],
+        )
     });
-    (ended, changing)
+    (outcome, mutating_requests)
 }
 
 #[test]
@@ -52,7 +59,7 @@ fn commands_uploads_and_dry_runs_are_refused_with_both_versions() {
     std::fs::write(&snapshot, "data").unwrap();
     let import = format!("backup import {}", snapshot.path().display());
     for url_variable in ["ETCDFW_URL", "DCOS_URL"] {
-        for words in [
+        for command_line in [
             "pod restart etcd-0",
             "pod replace etcd-0 --dry-run",
             "pod replace etcd-0 --cancel",
@@ -60,18 +67,19 @@ fn commands_uploads_and_dry_runs_are_refused_with_both_versions() {
             "restore b1 --prefix /a --dry-run",
             &import,
         ] {
-            let (ended, changing) = run_against("1.7.0", url_variable, words);
+            let (outcome, mutating_requests) =
+                run_against("1.7.0", url_variable, command_line);
             assert_eq!(
-                (ended.code, changing),
+                (outcome.code, mutating_requests),
                 (76, Vec::new()),
-                "{words}: {}",
-                ended.error
+                "{command_line}: {}",
+                outcome.error
             );
             for version in ["1.7.0", env!("CARGO_PKG_VERSION")] {
                 assert!(
-                    ended.error.contains(&format!("is release {version}")),
+                    outcome.error.contains(&format!("is release {version}")),
                     "{}",
-                    ended.error
+                    outcome.error
                 );
             }
         }
@@ -86,28 +94,30 @@ fn only_a_version_from_2_0_0_on_gets_a_command() {
         ("2.0.0", 0, 1),
         ("10.0.0", 0, 1),
     ] {
-        let (ended, changing) = run_against(version, "ETCDFW_URL", "plan stop deploy");
+        let (outcome, mutating_requests) =
+            run_against(version, "ETCDFW_URL", "plan stop deploy");
         assert_eq!(
-            (ended.code, changing.len()),
+            (outcome.code, mutating_requests.len()),
             (code, sent),
             "{version}: {}",
-            ended.error
+            outcome.error
         );
     }
 }
 
 #[test]
 fn the_package_can_be_described_and_upgraded() {
-    for words in ["status", "describe", "update package-versions"] {
-        let (ended, _) = run_against("1.7.0", "DCOS_URL", words);
-        assert_eq!(ended.code, 0, "{words}: {}", ended.error);
+    for command_line in ["status", "describe", "update package-versions"] {
+        let (outcome, _) = run_against("1.7.0", "DCOS_URL", command_line);
+        assert_eq!(outcome.code, 0, "{command_line}: {}", outcome.error);
     }
     for options in ["", "--set node.count=5"] {
-        let words = format!("update start --package-version=2.0.0 {options}");
-        let (ended, changing) = run_against("1.7.0", "DCOS_URL", &words);
-        assert_eq!(ended.code, 0, "{words}: {}", ended.error);
-        let [preview, update] = changing.as_slice() else {
-            panic!("{changing:?}");
+        let command_line = format!("update start --package-version=2.0.0 {options}");
+        let (outcome, mutating_requests) =
+            run_against("1.7.0", "DCOS_URL", &command_line);
+        assert_eq!(outcome.code, 0, "{command_line}: {}", outcome.error);
+        let [preview, update] = mutating_requests.as_slice() else {
+            panic!("{mutating_requests:?}");
         };
         assert!(preview.contains("dry_run=true"), "{preview}");
         assert!(
@@ -121,7 +131,7 @@ fn the_package_can_be_described_and_upgraded() {
 fn the_release_of_the_active_scheduler_counts() {
     let standby =
         |_: &str| response("503 Service Unavailable", TEXT, "standby").into_bytes();
-    let ended = with_handler(standby, |standby| {
+    let outcome = with_handler(standby, |standby| {
         with_release("1.7.0", reply, |active| {
             run(
                 "plan stop deploy",
@@ -129,7 +139,7 @@ fn the_release_of_the_active_scheduler_counts() {
             )
         })
     });
-    assert_eq!(ended.code, 76, "{}", ended.error);
+    assert_eq!(outcome.code, 76, "{}", outcome.error);
 }
 
 #[test]
@@ -137,16 +147,16 @@ fn a_run_checks_the_release_once() {
     let state = r#"{"id": "7", "saved_at_ms": 7, "masters": [], "has_cas": true, "changes": [], "warnings": []}"#;
     let answer = response("200 OK", JSON, state);
     let scheduler = StandIn::answering(&[&answer, &answer]);
-    let ended = run(
+    let outcome = run(
         "state restore --yes --verbose",
         &[("ETCDFW_URL", &scheduler.url())],
     );
     let count = |method: &str| {
-        ended
+        outcome
             .error
             .lines()
             .filter(|line| line.starts_with(method))
             .count()
     };
-    assert_eq!((count("GET "), count("POST ")), (1, 2), "{}", ended.error);
+    assert_eq!((count("GET "), count("POST ")), (1, 2), "{}", outcome.error);
 }

@@ -36,15 +36,19 @@ fn a_star_in_no_proxy_counts_for_addresses_too() {
     let answer = |who: &str| response("200 OK", JSON, &format!("[\"{who}\"]"));
     let scheduler = StandIn::answering(&[answer("scheduler"), answer("scheduler")]);
     let proxy = StandIn::answering(&[answer("proxy")]);
-    let (url, through) = (scheduler.url(), proxy.url());
-    for (without, expected) in [
+    let (url, proxy_url) = (scheduler.url(), proxy.url());
+    for (no_proxy, expected) in [
         (("NO_PROXY", "*"), "scheduler"),
         (("no_proxy", "example.org, *"), "scheduler"),
         (("NO_PROXY", "example.org"), "proxy"),
     ] {
-        let variables = [("ETCDFW_URL", &*url), ("HTTP_PROXY", &through), without];
-        let ended = run("pod list", &variables);
-        assert!(ended.out.contains(expected), "{without:?}: {}", ended.error);
+        let variables = [("ETCDFW_URL", &*url), ("HTTP_PROXY", &proxy_url), no_proxy];
+        let outcome = run("pod list", &variables);
+        assert!(
+            outcome.out.contains(expected),
+            "{no_proxy:?}: {}",
+            outcome.error
+        );
     }
 }
 
@@ -62,25 +66,40 @@ fn a_wrong_address_ends_with_76() {
         &response("200 OK", "text/html; charset=utf-8", "<html>"),
         redirect,
     ] {
-        for words in ["health", "plan show deploy", "pod replace etcd-1"] {
-            let (ended, _) = against(words, answer);
-            assert_eq!((ended.code, &*ended.out), (76, ""), "{words}: {answer}");
-            assert!(ended.error.contains("scheduler.listen"), "{}", ended.error);
+        for command_line in ["health", "plan show deploy", "pod replace etcd-1"] {
+            let (outcome, _) = against(command_line, answer);
+            assert_eq!(
+                (outcome.code, &*outcome.out),
+                (76, ""),
+                "{command_line}: {answer}"
+            );
+            assert!(
+                outcome.error.contains("scheduler.listen"),
+                "{}",
+                outcome.error
+            );
         }
     }
-    let of_tls = response("400 Bad Request", TEXT, "this port wants HTTPS");
-    let (ended, _) = against("health -o json", &of_tls);
-    let error: serde_json::Value = serde_json::from_str(&ended.error).unwrap();
-    assert_eq!((ended.code, &error["code"]), (76, &"not_understood".into()));
+    let https_required = response("400 Bad Request", TEXT, "this port wants HTTPS");
+    let (outcome, _) = against("health -o json", &https_required);
+    let error: serde_json::Value = serde_json::from_str(&outcome.error).unwrap();
+    assert_eq!(
+        (outcome.code, &error["code"]),
+        (76, &"not_understood".into())
+    );
 
     let unknown = response("404 Not Found", TEXT, "404 Not Found: service not found.");
     let router = StandIn::answering(&[unknown]);
-    let ended = run("health --name=other", &[("DCOS_URL", &router.url())]);
-    assert!(ended.error.contains("knows no service"), "{}", ended.error);
-    assert_eq!(ended.code, 76);
+    let outcome = run("health --name=other", &[("DCOS_URL", &router.url())]);
+    assert!(
+        outcome.error.contains("knows no service"),
+        "{}",
+        outcome.error
+    );
+    assert_eq!(outcome.code, 76);
 
     let unknown = response("404 Not Found", TEXT, "404 Not Found: service not found.");
-    let ended = crate::stand_in::with_handler(
+    let outcome = crate::stand_in::with_handler(
         |_| unknown.clone().into_bytes(),
         |url| {
             run(
@@ -89,33 +108,45 @@ fn a_wrong_address_ends_with_76() {
             )
         },
     );
-    assert!(ended.error.contains("--label old"), "{}", ended.error);
+    assert!(outcome.error.contains("--label old"), "{}", outcome.error);
 }
 
 #[test]
 fn words_of_other_tools_lead_to_ours() {
-    for (words, expected) in [
+    for (command_line, expected) in [
         ("member remove 8e9e05c52164694d", "`pod replace POD`"),
         ("scale 5", "`update start --set node.count=5`"),
     ] {
-        let ended = run(words, &[]);
-        assert!(ended.error.contains(expected), "{words}: {}", ended.error);
-        assert_eq!(ended.code, 64);
+        let outcome = run(command_line, &[]);
+        assert!(
+            outcome.error.contains(expected),
+            "{command_line}: {}",
+            outcome.error
+        );
+        assert_eq!(outcome.code, 64);
     }
     let (_, asked) = against("endpoint health", &response("200 OK", JSON, "{}"));
     assert!(asked.starts_with("GET /v1/status "), "{asked}");
     let agents = response("200 OK", JSON, "[]");
-    for words in ["agent list -o json", "--output json agent list"] {
-        assert_eq!(against(words, &agents).0.out, "[]\n", "{words}");
+    for command_line in ["agent list -o json", "--output json agent list"] {
+        assert_eq!(
+            against(command_line, &agents).0.out,
+            "[]\n",
+            "{command_line}"
+        );
     }
 }
 
 #[test]
 fn a_dry_run_of_another_version_starts_nothing() {
-    let words = "etcd update start --package-version=9 --dry-run";
+    let command_line = "etcd update start --package-version=9 --dry-run";
     let cluster = StandIn::answering(&[""; 0]);
-    let ended = run(words, &[("DCOS_URL", &cluster.url())]);
-    assert!(ended.out.starts_with("Dry run: nothing"), "{}", ended.out);
+    let outcome = run(command_line, &[("DCOS_URL", &cluster.url())]);
+    assert!(
+        outcome.out.starts_with("Dry run: nothing"),
+        "{}",
+        outcome.out
+    );
 }
 
 /// The files are refused before anything is uploaded, so no partial import can be left behind.
@@ -128,10 +159,14 @@ fn files_that_are_no_snapshots_are_refused_by_both_commands() {
     }
     std::fs::write(directory.path().join("member/snap/db"), "data").unwrap();
     let scheduler = StandIn::answering(&[""; 0]);
-    let check = |words: &str, expected: &str| {
-        let ended = run(words, &[("ETCDFW_URL", &scheduler.url())]);
-        assert!(ended.error.contains(expected), "{words}: {}", ended.error);
-        assert_eq!(ended.code, 64);
+    let check = |command_line: &str, expected: &str| {
+        let outcome = run(command_line, &[("ETCDFW_URL", &scheduler.url())]);
+        assert!(
+            outcome.error.contains(expected),
+            "{command_line}: {}",
+            outcome.error
+        );
+        assert_eq!(outcome.code, 64);
     };
     for command in ["backup import", "restore --yes"] {
         check(&format!("{command} {data}"), "--force-new-cluster");

@@ -107,7 +107,7 @@ pub(crate) async fn run(
     command: UpdateCommand,
     context: &Context<'_>,
 ) -> Result<(), Failure> {
-    let (part, verb) = match command {
+    let (part, action) = match command {
         UpdateCommand::Start(args) => return change_options(&args, context).await,
         UpdateCommand::Cancel { dry_run, wait } => {
             let args = UpdateArgs {
@@ -136,12 +136,12 @@ pub(crate) async fn run(
         UpdateCommand::ForceComplete(part) => (part, Verb::Complete),
         UpdateCommand::ForceRestart { part, wait } => (part, Verb::Restart(wait)),
     };
-    plans::control(PLAN, part, verb, context).await
+    plans::control(PLAN, part, action, context).await
 }
 
 async fn change_options(args: &UpdateArgs, context: &Context<'_>) -> Result<(), Failure> {
     let (client, output) = (&context.client()?, context.output);
-    let waiting = context.waiting(PLAN);
+    let wait_settings = context.waiting(PLAN);
     let accepted = if let Some(service) = client.dcos_service() {
         cosmos::update(
             client,
@@ -149,21 +149,21 @@ async fn change_options(args: &UpdateArgs, context: &Context<'_>) -> Result<(), 
             args,
             &context.invocation(),
             output,
-            waiting.time_limit,
+            wait_settings.time_limit,
         )
         .await?
     } else {
         let answer = client.ask(&super::request(args)?).await?;
-        let started = super::started(args, &context.call.typed());
+        let started_message = super::started(args, &context.call.typed());
         output.answer(&answer, |change| {
-            super::told(&change, &started, output.paint)
+            super::told(&change, &started_message, output.paint)
         })?;
         answer
             .operation
             .map_or(rollout::Accepted::Unchanged, rollout::Accepted::ByScheduler)
     };
     if args.wait.is_set {
-        rollout::wait(client, accepted, &waiting, output).await?;
+        rollout::wait(client, accepted, &wait_settings, output).await?;
     }
     Ok(())
 }

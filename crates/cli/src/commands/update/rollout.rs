@@ -37,12 +37,12 @@ pub(crate) enum Accepted {
 pub(super) async fn wait(
     client: &Client,
     mut accepted: Accepted,
-    waiting: &WaitSettings,
+    wait_settings: &WaitSettings,
     output: &Output,
 ) -> Result<(), Failure> {
     let (polling, started) = (client.for_polling(), Instant::now());
     let unfinished_message = "the scheduler has not received the options yet. See the progress with `plan watch update`";
-    let id = wait::until(waiting, unfinished_message, async || {
+    let id = wait::until(wait_settings, unfinished_message, async || {
         match &mut accepted {
             Accepted::ByScheduler(id) => return Ok(PollResult::Done(id.clone())),
             Accepted::Unchanged => {}
@@ -64,20 +64,26 @@ pub(super) async fn wait(
         // Scheduler 1.7.0 has no operations, so watch the plan instead. `--package-version` is the
         // only update that is sent to that release.
         Err(Failure::SchedulerTooOld { .. }) => {
-            return watch::plan(client, &waiting.plan, waiting.time_limit, output).await;
+            return watch::plan(
+                client,
+                &wait_settings.plan,
+                wait_settings.time_limit,
+                output,
+            )
+            .await;
         }
         id => id?,
     };
-    let rest = WaitSettings {
-        plan: waiting.plan.clone(),
-        time_limit: waiting.time_limit.map(|limit| {
+    let remaining_settings = WaitSettings {
+        plan: wait_settings.plan.clone(),
+        time_limit: wait_settings.time_limit.map(|limit| {
             limit.saturating_sub(std::time::Duration::from_secs(
                 started.elapsed().as_secs(),
             ))
         }),
-        ..*waiting
+        ..*wait_settings
     };
-    operations::until_succeeded(client, &id, &rest).await
+    operations::until_succeeded(client, &id, &remaining_settings).await
 }
 
 /// Returns `None` once a scheduler runs with the options that Cosmos has accepted. Until then,
@@ -88,11 +94,11 @@ async fn poll_delivery(
     old_target_id: Option<&str>,
     started: Instant,
 ) -> Result<Option<PollResult<String>>, Failure> {
-    let is_late = started.elapsed() > RECONNECT_TIMEOUT;
-    if let Some(awaited) = *restart
-        && let Some(why) = awaited.pending(client).await
+    let has_timed_out = started.elapsed() > RECONNECT_TIMEOUT;
+    if let Some(detection) = *restart
+        && let Some(why) = detection.pending(client).await
     {
-        return Ok(Some(if is_late {
+        return Ok(Some(if has_timed_out {
             PollResult::Failed(Failure::GaveUp(why))
         } else {
             PollResult::Pending(vec![Row::scheduler_away(&in_one_line(&why))])
@@ -116,7 +122,7 @@ async fn poll_delivery(
         return Ok(None);
     }
     let why = "the scheduler still runs with the previous options. See `status`";
-    Ok(Some(if is_late {
+    Ok(Some(if has_timed_out {
         PollResult::Failed(Failure::NotDone(why.to_owned()))
     } else {
         PollResult::Pending(vec![Row::scheduler_away(why)])

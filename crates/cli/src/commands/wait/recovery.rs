@@ -28,16 +28,16 @@ const NEEDS_OPERATOR_AFTER: Duration = Duration::from_secs(45);
 /// `NEEDS_OPERATOR_AFTER`. The error has the cause and the next step.
 pub(crate) async fn until_healthy(
     client: &Client,
-    waiting: &WaitSettings,
+    wait_settings: &WaitSettings,
 ) -> Result<(), Failure> {
     let client = client.for_polling();
     let unfinished_message = "the service is not healthy yet. See `status`";
     let mut blocked_since = None;
-    let headline = until(waiting, unfinished_message, async || {
+    let headline = until(wait_settings, unfinished_message, async || {
         let status: ServiceStatus = client.read(&status_request()).await?;
         let is_deployed = status.cluster.state == ClusterState::Formed
             && status.plans.iter().any(|plan| {
-                plan.name == waiting.plan
+                plan.name == wait_settings.plan
                     && plan.status != "ERROR"
                     && plan.complete_steps == plan.total_steps
             });
@@ -54,19 +54,21 @@ pub(crate) async fn until_healthy(
         {
             return Ok(PollResult::Failed(Failure::NotDone(refusal.to_string())));
         }
-        match most_urgent(conditions).filter(|next| has_command(next)) {
+        match most_urgent(conditions)
+            .filter(|condition_to_fix| has_command(condition_to_fix))
+        {
             None => blocked_since = None,
-            Some(next) => {
+            Some(condition_to_fix) => {
                 let since = *blocked_since.get_or_insert_with(Instant::now);
                 if since.elapsed() >= NEEDS_OPERATOR_AFTER {
                     return Ok(PollResult::Failed(Failure::NotDone(format!(
                         "the state is restored, but the service needs an operator: {}",
-                        one_line(&next.to_string())
+                        one_line(&condition_to_fix.to_string())
                     ))));
                 }
             }
         }
-        let mut rows = phases::rows(&status, &waiting.plan);
+        let mut rows = phases::rows(&status, &wait_settings.plan);
         rows.push(Row::working(
             "cluster",
             "waiting until it is healthy",
@@ -75,7 +77,7 @@ pub(crate) async fn until_healthy(
         Ok(PollResult::Pending(rows))
     })
     .await?;
-    if !waiting.json {
+    if !wait_settings.json {
         eprintln!("{}", one_line(&headline));
     }
     Ok(())

@@ -14,7 +14,7 @@ use crate::output::{Paint, Tone, one_line};
 /// a terminal.
 pub(super) fn format_table(
     status: &ServiceStatus,
-    said: &mut Said,
+    already_printed: &mut Said,
     paint: Paint,
     columns: Option<usize>,
 ) -> String {
@@ -25,13 +25,13 @@ pub(super) fn format_table(
     let mut rows = Vec::new();
     for pod in &status.pods {
         let condition = status.condition_of(pod);
-        let cause = cause(pod, condition.as_ref(), said);
-        let same = causes
+        let cause = cause(pod, condition.as_ref(), already_printed);
+        let back_reference = causes
             .iter()
             .find(|(_, earlier)| *earlier == cause)
             .map(|(name, _)| format!("same as {name}"))
             .filter(|reference| reference.len() < cause.len());
-        let mut text = same.unwrap_or_else(|| cause.clone());
+        let mut text = back_reference.unwrap_or_else(|| cause.clone());
         if !text.is_empty() {
             text.push_str(&timing(status, pod));
         }
@@ -52,16 +52,20 @@ pub(super) fn format_table(
     table::drawn_within(heads, rows, paint, columns)
 }
 
-fn cause(pod: &PodStatus, condition: Option<&Condition>, said: &mut Said) -> String {
+fn cause(
+    pod: &PodStatus,
+    condition: Option<&Condition>,
+    already_printed: &mut Said,
+) -> String {
     let Some(condition) = condition else {
         let waiting = pod.waiting.as_ref();
         return waiting
             .map(|waiting| waiting.text.clone())
             .unwrap_or_default();
     };
-    let text = said.explain(condition, &condition.cause);
+    let text = already_printed.explain(condition, &condition.cause);
     // During an outage, the lines above the table already explain why the scheduler's probes fail.
-    let repeats = said.has_outage
+    let repeats = already_printed.has_outage
         && condition.code == Code::NotHealthy
         && pod.probe_error.is_some();
     if repeats { String::new() } else { text }

@@ -14,13 +14,13 @@ const TIMEOUT: &str = "no connection to etcd: tcp connect error: deadline has el
 /// Renders the status, and asserts that it fits an 80 by 24 terminal together with the next prompt.
 #[track_caller]
 fn screen(service: &ServiceStatus) -> String {
-    let page = wrap::wrap(&status(service, Paint::Plain, false, Some(80)), 80, "");
-    assert!(page.lines().count() < 24, "{page}");
+    let text = wrap::wrap(&status(service, Paint::Plain, false, Some(80)), 80, "");
+    assert!(text.lines().count() < 24, "{text}");
     assert!(
-        page.lines().all(|line| line.chars().count() <= 80),
-        "{page}"
+        text.lines().all(|line| line.chars().count() <= 80),
+        "{text}"
     );
-    page
+    text
 }
 
 fn of_pod(code: Code, number: usize, cause: &str) -> Condition {
@@ -140,12 +140,12 @@ fn a_refusal_is_in_the_row_and_never_the_next_step() {
         ),
     ] {
         service.conditions = vec![of_pod(Code::Degraded, 1, "hangs").with(remedies)];
-        let page = screen(&service);
+        let text = screen(&service);
         assert_eq!(
-            page.lines().find(|line| line.starts_with("Next step")),
+            text.lines().find(|line| line.starts_with("Next step")),
             next_step
         );
-        assert!(page.contains("hangs. Cannot restart etcd-1"), "{page}");
+        assert!(text.contains("hangs. Cannot restart etcd-1"), "{text}");
     }
 }
 
@@ -408,6 +408,6 @@ fn the_symptoms_of_a_members_cause_are_not_repeated() {
         of_pod(Code::Degraded, 2, "does not run: a torn WAL"),
         of_pod(Code::RepeatedCrashes, 2, "has crashed 3 times: a torn WAL"),
     ];
-    let page = screen(&service);
-    assert_eq!(page.matches("a torn WAL").count(), 1, "{page}");
+    let text = screen(&service);
+    assert_eq!(text.matches("a torn WAL").count(), 1, "{text}");
 }

@@ -87,11 +87,11 @@ fn operations() -> Vec<Row> {
         ("operation show", "7", "GET /unused"),
     ];
     let cause = "it has ended so";
-    let mut ends: Vec<(String, &str)> = ["failed", "cancelled", "superseded"]
+    let mut final_replies: Vec<(String, &str)> = ["failed", "cancelled", "superseded"]
         .map(|state| (operation(state, &format!(r#", "cause": "{cause}""#)), cause))
         .into();
     // The operation is unknown, as after the scheduler was killed and lost its state.
-    ends.push((
+    final_replies.push((
         refused("404 Not Found", "not_found", "There is no operation 7"),
         "no operation 7",
     ));
@@ -107,13 +107,13 @@ fn operations() -> Vec<Row> {
         } else {
             accepted()
         };
-        for (end, cause) in &ends {
+        for (final_reply, cause) in &final_replies {
             let row = Row::new(command, &format!("{arguments} --wait"), cause)
                 .on("GET /v1/backups/b1", [ok(&backup(Complete, None))])
                 .on("GET /v1/diagnostic", [ok(&Diagnostic::default())])
                 .on(STATUS, [status(|_| {})])
                 .on(route, [started(&reply)])
-                .on(OPERATION, [operation("running", ""), end.clone()]);
+                .on(OPERATION, [operation("running", ""), final_reply.clone()]);
             rows.push(row);
         }
     }
@@ -140,10 +140,10 @@ fn drains() -> Vec<Row> {
 }
 
 fn plans() -> Vec<Row> {
-    let row = |name: &str, cause, end: String| {
+    let row = |name: &str, cause, final_reply: String| {
         Row::new("plan watch", name, cause).on(
             &format!("GET /v1/plans/{name}"),
-            [plan("IN_PROGRESS", &[], &[]), end],
+            [plan("IN_PROGRESS", &[], &[]), final_reply],
         )
     };
     let (failed, forced) = ("etcd-0 was not defragmented", "its step was forced");
@@ -166,14 +166,14 @@ fn updates_on_dcos() -> Vec<Row> {
         "instances": 1, "versionInfo": {"lastConfigChangeAt": version}, "healthChecks": [{}],
         "tasks": [{"state": "TASK_RUNNING", "version": version}], "tasksHealthy": 1,
     }});
-    let row = |id, arguments, cause, conditions| {
-        let after = status(|status| {
+    let row = |command, arguments, cause, conditions| {
+        let status_after_update = status(|status| {
             status.plans.push(summary("update", "COMPLETE", "old"));
             status.conditions = conditions;
         });
         Row {
             is_on_dcos: true,
-            ..Row::new(id, arguments, cause)
+            ..Row::new(command, arguments, cause)
         }
         .on("GET /service/marathon/v2/apps/etcd", [ok(&app)])
         .on(
@@ -191,7 +191,7 @@ fn updates_on_dcos() -> Vec<Row> {
             [ok(&json!({"options": {}}))],
         )
         .on("PUT /v1/configurations/target", [target_change()])
-        .on(STATUS, [after])
+        .on(STATUS, [status_after_update])
     };
     let refusal = "node.count is too low";
     vec![
@@ -218,20 +218,20 @@ fn updates_on_dcos() -> Vec<Row> {
 }
 
 fn backups() -> Vec<Row> {
-    let create = |id, arguments, cause, end: &Backup| {
-        Row::new(id, arguments, cause)
+    let create = |command, arguments, cause, final_state: &Backup| {
+        Row::new(command, arguments, cause)
             .on("POST /v1/backups", [ok(&backup(Running, None))])
-            .on("GET /v1/backups/b1", [ok(end)])
+            .on("GET /v1/backups/b1", [ok(final_state)])
     };
     let complete = backup(Complete, None);
-    let verify = |cause, end: &Backup| {
+    let verify = |cause, final_state: &Backup| {
         Row::new("backup verify", "b1", cause)
             .on("POST /v1/backups/b1/verify", [ok(&complete)])
-            .on("GET /v1/backups/b1", [ok(end)])
+            .on("GET /v1/backups/b1", [ok(final_state)])
     };
-    let import = |cause, end: &Backup| {
+    let import = |cause, final_state: &Backup| {
         Row::new("backup import", "SNAPSHOT --plain-copy", cause)
-            .on("POST /v1/backups/import", [ok(end)])
+            .on("POST /v1/backups/import", [ok(final_state)])
     };
     let failed = backup(Failed, Some(STORE_IS_FULL));
     let differs = "its keys differ";
@@ -279,8 +279,8 @@ fn reads() -> Vec<Row> {
     let cause = "a segment is missing";
     let building = KeyLine::Waiting("building the backup".to_owned());
     let failed = key_lines(&[building.clone(), KeyLine::Failed(cause.to_owned())]);
-    let row = |id, arguments, path| {
-        Row::new(id, arguments, cause).on(&format!("GET {path}"), [failed.clone()])
+    let row = |command, arguments, path| {
+        Row::new(command, arguments, cause).on(&format!("GET {path}"), [failed.clone()])
     };
     let not_built = Backup {
         content: Some(BackupContent::default()),
@@ -344,10 +344,10 @@ fn recoveries() -> Vec<Row> {
         why: Some(STORE_IS_FULL.to_owned()),
         ..PartialRestore::default()
     };
-    let state_restore = |arguments, cause, after: String| {
+    let state_restore = |arguments, cause, status_after_restore: String| {
         Row::new("state restore", arguments, cause)
             .on("POST /v1/state/restore", [ok(&StateRestore::default())])
-            .on(STATUS, [after])
+            .on(STATUS, [status_after_restore])
     };
     vec![
         Row::new("restore", "b1 --prefix /app --yes --wait", STORE_IS_FULL)
