@@ -30,12 +30,11 @@ impl TryFrom<String> for Pod {
     type Error = String;
 
     fn try_from(name: String) -> Result<Self, String> {
-        let index = match name.strip_suffix("-leaving") {
+        let slot = match name.strip_suffix("-leaving") {
             Some(successor) => successor.parse().map(SlotName::leaving),
             None => name.parse(),
         };
-        index
-            .map(Pod)
+        slot.map(Pod)
             .map_err(|_| format!("{name:?} is not the name of a pod such as etcd-0"))
     }
 }
