@@ -19,9 +19,9 @@ const VERSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// # Errors
 ///
 /// If the binary does not run, for example because a library is missing.
-pub async fn version_of(etcd: &Path) -> Result<Option<EtcdVersion>, String> {
+pub async fn version_of(binary: &Path) -> Result<Option<EtcdVersion>, String> {
     const ENOEXEC: i32 = 8;
-    let mut command = tokio::process::Command::new(etcd);
+    let mut command = tokio::process::Command::new(binary);
     command.arg("--version").env_clear().kill_on_drop(true);
     let output = async {
         loop {
@@ -68,13 +68,13 @@ pub fn copy_and_sum(from: &File, to: &mut impl Write) -> io::Result<Sha256> {
     let mut chunk = vec![0; CHUNK_BYTES];
     let mut offset = 0;
     loop {
-        let read = from.read_at(&mut chunk, offset)?;
-        if read == 0 {
+        let bytes_read = from.read_at(&mut chunk, offset)?;
+        if bytes_read == 0 {
             break;
         }
-        sum.update(&chunk[..read]);
-        to.write_all(&chunk[..read])?;
-        offset += read as u64;
+        sum.update(&chunk[..bytes_read]);
+        to.write_all(&chunk[..bytes_read])?;
+        offset += bytes_read as u64;
     }
     let sum: [u8; 32] = sum.finish().as_ref().try_into().map_err(io::Error::other)?;
     Ok(sum.into())
@@ -101,11 +101,11 @@ mod tests {
         let etcd = directory.path().join("etcd");
         let check = async |script: &str, expected: &str| {
             write_executable(&etcd, format!("#!/bin/sh\n{script}\n")).unwrap();
-            let said = match version_of(&etcd).await {
+            let reported = match version_of(&etcd).await {
                 Ok(version) => version.map_or("unknown".to_owned(), |it| it.to_string()),
                 Err(why) => why,
             };
-            assert!(said.contains(expected), "{said}");
+            assert!(reported.contains(expected), "{reported}");
         };
         check("echo etcd Version: 3.5.30", "3.5.30").await;
         check("echo hello", "unknown").await;

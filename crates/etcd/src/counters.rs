@@ -25,9 +25,9 @@ pub struct WriteCounters {
     snapshots_received: u64,
 }
 
-/// Returns the sum of a metric's samples over all labels, or `None` if the page lacks the metric.
-fn sum(page: &str, name: &str) -> Option<f64> {
-    let samples = page
+/// Returns the sum of a metric's samples over all labels, or `None` if `metrics` lacks the metric.
+fn sum(metrics: &str, name: &str) -> Option<f64> {
+    let samples = metrics
         .lines()
         .filter_map(|line| line.strip_prefix(name)?.strip_prefix([' ', '{']));
     let values =
@@ -37,18 +37,18 @@ fn sum(page: &str, name: &str) -> Option<f64> {
 
 /// Returns the process start time from a `/metrics` page, in milliseconds since 1970.
 #[must_use]
-pub fn started_ms(page: &str) -> Option<u64> {
-    Some((sum(page, "process_start_time_seconds")? * 1000.0) as u64)
+pub fn started_ms(metrics: &str) -> Option<u64> {
+    Some((sum(metrics, "process_start_time_seconds")? * 1000.0) as u64)
 }
 
 impl WriteCounters {
     /// Parses a `/metrics` page. Returns `None` if a required counter is missing.
     #[must_use]
-    pub fn parse(page: &str) -> Option<Self> {
-        let count = |name| sum(page, name).map(|value| value as u64);
+    pub fn parse(metrics: &str) -> Option<Self> {
+        let count = |name| sum(metrics, name).map(|value| value as u64);
         Some(WriteCounters {
-            started_ms: started_ms(page)?,
-            revision: sum(page, "etcd_debugging_mvcc_current_revision")? as i64,
+            started_ms: started_ms(metrics)?,
+            revision: sum(metrics, "etcd_debugging_mvcc_current_revision")? as i64,
             puts: count("etcd_mvcc_put_total")?,
             put_bytes: count("etcd_debugging_mvcc_total_put_size_in_bytes")?,
             deletes: count("etcd_mvcc_delete_total")?,

@@ -78,20 +78,21 @@ pub(crate) fn verifier(
 /// Returns the rustls configuration for HTTP requests to a member, or `None` if the certificate and
 /// key files cannot be used.
 pub async fn client_config(files: &TlsFiles) -> Option<ClientConfig> {
-    let known = verifier_from_pem(&tokio::fs::read(&files.ca).await.ok()?).ok()?;
-    client_config_with(known, files.identity.as_ref()).await
+    let server_verifier =
+        verifier_from_pem(&tokio::fs::read(&files.ca).await.ok()?).ok()?;
+    client_config_with(server_verifier, files.identity.as_ref()).await
 }
 
 /// Like [`client_config`], but accepts any server certificate. It is meant for an etcd that is the
 /// caller's own child process.
 pub async fn child_client_config(files: &TlsFiles) -> Option<ClientConfig> {
     let pem = tokio::fs::read(&files.ca).await.ok()?;
-    let any = verifier(&pem, Verification::Skipped).ok()?;
-    client_config_with(any, files.identity.as_ref()).await
+    let server_verifier = verifier(&pem, Verification::Skipped).ok()?;
+    client_config_with(server_verifier, files.identity.as_ref()).await
 }
 
 pub(crate) async fn client_config_with(
-    known: Arc<dyn ServerCertVerifier>,
+    server_verifier: Arc<dyn ServerCertVerifier>,
     identity: Option<&ClientIdentity>,
 ) -> Option<ClientConfig> {
     let config =
@@ -99,13 +100,13 @@ pub(crate) async fn client_config_with(
             .with_safe_default_protocol_versions()
             .ok()?
             .dangerous()
-            .with_custom_certificate_verifier(known);
-    let Some(own) = identity else {
+            .with_custom_certificate_verifier(server_verifier);
+    let Some(identity_files) = identity else {
         return Some(config.with_no_client_auth());
     };
-    let pem = tokio::fs::read(&own.certificate).await.ok()?;
+    let pem = tokio::fs::read(&identity_files.certificate).await.ok()?;
     let chain = CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>();
-    let key = tokio::fs::read(&own.key).await.ok()?;
+    let key = tokio::fs::read(&identity_files.key).await.ok()?;
     let key = PrivateKeyDer::from_pem_slice(&key).ok()?;
     config.with_client_auth_cert(chain.ok()?, key).ok()
 }

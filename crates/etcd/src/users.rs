@@ -145,10 +145,13 @@ fn ignore_already_exists(added: Result<(), EtcdError>) -> Result<(), EtcdError> 
     ignore_error(added, "already exists")
 }
 
-/// Treats an error whose message contains `words` as success.
-fn ignore_error(result: Result<(), EtcdError>, words: &str) -> Result<(), EtcdError> {
+/// Treats an error whose message contains `expected_text` as success.
+fn ignore_error(
+    result: Result<(), EtcdError>,
+    expected_text: &str,
+) -> Result<(), EtcdError> {
     match result {
-        Err(error) if !error.to_string().contains(words) => Err(error),
+        Err(error) if !error.to_string().contains(expected_text) => Err(error),
         _ => Ok(()),
     }
 }

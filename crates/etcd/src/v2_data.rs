@@ -40,9 +40,9 @@ pub fn has_v2_data(data_dir: &Path) -> Result<bool, EtcdError> {
     if fs::metadata(&path).map_err(&unreadable)?.len() > MAX_BYTES_WITHOUT_V2_DATA {
         return Ok(true);
     }
-    let state = fs::read(&path).map_err(unreadable)?;
-    let state = String::from_utf8_lossy(&state);
-    match CLIENT_PATHS.iter().any(|it| state.contains(it)) {
+    let v2_store = fs::read(&path).map_err(unreadable)?;
+    let v2_store = String::from_utf8_lossy(&v2_store);
+    match CLIENT_PATHS.iter().any(|it| v2_store.contains(it)) {
         true => Ok(true),
         false => has_v2_request_after(data_dir, index),
     }

@@ -121,6 +121,7 @@ pub struct Watch {
     fragments_until: i64,
     /// If set, a response with more bytes than this ends the watch with an error.
     max_bytes: Option<usize>,
+    /// The last revision of a fragmented response, whose events may continue in the next response.
     incomplete: Option<Revision>,
 }
 
@@ -201,7 +202,7 @@ impl MemberClient {
     /// [`EtcdError::NoQuorum`], or [`EtcdError::Permission`] for any user other than `root`.
     pub async fn auth_status(&self) -> Result<AuthStatus, EtcdError> {
         let path = PathAndQuery::from_static("/etcdserverpb.Auth/AuthStatus");
-        let ask = async {
+        let request = async {
             let (mut grpc, codec) =
                 (grpc(self.channel.clone()).await?, ProstCodec::default());
             Ok(grpc
@@ -213,7 +214,9 @@ impl MemberClient {
             is_enabled,
             revision,
             ..
-        } = self.bounded("auth status", self.limits.quorum, ask).await?;
+        } = self
+            .bounded("auth status", self.limits.quorum, request)
+            .await?;
         Ok(AuthStatus {
             is_enabled,
             revision,
@@ -228,9 +231,9 @@ impl MemberClient {
     /// [`EtcdError::NoQuorum`], [`EtcdError::TimedOut`].
     pub async fn granted_ttl(&self, lease: i64) -> Result<Option<i64>, EtcdError> {
         let mut leases = self.client.lease_client();
-        let ask = leases.time_to_live(lease, None);
+        let request = leases.time_to_live(lease, None);
         let answer = self
-            .bounded("lease timetolive", self.limits.quorum, ask)
+            .bounded("lease timetolive", self.limits.quorum, request)
             .await?;
         Ok(Some(answer.granted_ttl()).filter(|it| *it > 0))
     }
@@ -293,12 +296,13 @@ impl Watch {
         &mut self,
         response: Option<WatchResponse>,
     ) -> Result<Vec<Revision>, EtcdError> {
-        let ended = |message: &str| EtcdError::Other {
+        let watch_error = |message: &str| EtcdError::Other {
             endpoint: self.client.endpoint().to_owned(),
             call: "watch",
             message: message.to_owned(),
         };
-        let response = response.ok_or_else(|| ended("the member closed the stream"))?;
+        let response =
+            response.ok_or_else(|| watch_error("the member closed the stream"))?;
         self.client
             .cluster_check
             .validate(self.client.endpoint(), &response)?;
@@ -306,12 +310,13 @@ impl Watch {
             return Err(EtcdError::Compacted);
         }
         if response.canceled {
-            return Err(ended(&response.cancel_reason));
+            return Err(watch_error(&response.cancel_reason));
         }
         let mut revisions = Vec::from_iter(self.incomplete.take());
         for Event { record } in response.events {
             let revision = etcd_keys::changes::revision_of(&record);
-            let revision = revision.ok_or_else(|| ended("an event cannot be decoded"))?;
+            let revision =
+                revision.ok_or_else(|| watch_error("an event cannot be decoded"))?;
             match revisions.last_mut() {
                 Some((last, records)) if *last == revision => records.push(record),
                 _ => revisions.push((revision, vec![record])),

@@ -41,8 +41,8 @@ impl MemberClient {
             .map(|(key, lease)| Compare::lease(&key[..], CompareOp::Equal, *lease))
             .collect();
         let mut kv = self.client.kv_client();
-        let compared = kv.txn(Txn::new().when(conditions));
-        let answer = self.bounded("txn", self.limits.quorum, compared).await?;
+        let request = kv.txn(Txn::new().when(conditions));
+        let answer = self.bounded("txn", self.limits.quorum, request).await?;
         Ok(answer.succeeded())
     }
 
@@ -72,9 +72,9 @@ impl MemberClient {
         });
         let (conditions, operations): (Vec<_>, Vec<_>) = parts.unzip();
         let mut kv = self.client.kv_client();
-        let written = kv.txn(Txn::new().when(conditions).and_then(operations));
+        let request = kv.txn(Txn::new().when(conditions).and_then(operations));
         let mentions = |why: &EtcdError, words| why.to_string().contains(words);
-        match self.bounded("txn", self.limits.quorum, written).await {
+        match self.bounded("txn", self.limits.quorum, request).await {
             Ok(answer) if answer.succeeded() => Ok(Ok(())),
             Ok(_) => Ok(Err(KeyRemark::Changed)),
             Err(why) if mentions(&why, "lease not found") => {

@@ -108,6 +108,7 @@ pub fn advance_raft_index(data_dir: &Path, index: u64) -> io::Result<()> {
     )
 }
 
+/// Returns the file offset at which the database stores its applied Raft index.
 fn applied_index_offset(database: &Path) -> io::Result<u64> {
     let file = File::open(database)?;
     let contents = Pages::read(&file)?.finish().map_err(io::Error::other)?;

@@ -35,7 +35,7 @@ async fn an_old_token_is_rejected_at_once_after_a_restore() {
         let options = ConnectOptions::new().with_user("root", "password");
         Client::connect([&url], Some(options)).await.unwrap()
     };
-    let mut old = log_in(&cluster).await;
+    let mut old_client = log_in(&cluster).await;
 
     cluster.restore_first(&snapshot).await;
     etcd_admin::advance_raft_index(&cluster.members[0].data_dir, 1 << 47).unwrap();
@@ -45,10 +45,13 @@ async fn an_old_token_is_rejected_at_once_after_a_restore() {
     cluster.members[0].kill().await;
     cluster.start_all().await;
 
-    let mut new = log_in(&cluster).await;
-    assert_eq!(new.get("key", None).await.unwrap().kvs()[0].version(), 100);
+    let mut new_client = log_in(&cluster).await;
+    assert_eq!(
+        new_client.get("key", None).await.unwrap().kvs()[0].version(),
+        100
+    );
     let rejected = async {
-        while !old
+        while !old_client
             .get("key", None)
             .await
             .unwrap_err()

@@ -39,9 +39,9 @@ async fn all_keys(client: &mut Client) -> Vec<Vec<u8>> {
 
 async fn search_snapshot(
     member: &MemberClient,
-    wanted: i64,
+    requested_revision: i64,
 ) -> Result<i64, CompactionError> {
-    let mut search = SafeRevisionSearch::new(wanted);
+    let mut search = SafeRevisionSearch::new(requested_revision);
     let mut snapshot = member.snapshot().await.unwrap();
     while let Some(piece) = snapshot.next().await.unwrap() {
         search.feed(&piece);
@@ -70,9 +70,9 @@ async fn a_revision_that_deletes_and_puts_a_key_is_not_compacted_at() {
             write(&mut client, *next).await;
         }
         let before = all_keys(&mut client).await;
-        let wanted = revision(&mut client).await - kept;
-        let safe = search_snapshot(&member, wanted).await.unwrap();
-        assert_eq!(safe, wanted - skipped, "{writes:?}");
+        let requested_revision = revision(&mut client).await - kept;
+        let safe = search_snapshot(&member, requested_revision).await.unwrap();
+        assert_eq!(safe, requested_revision - skipped, "{writes:?}");
         member.compact_and_clear(safe, START_LIMIT).await.unwrap();
         assert_eq!(all_keys(&mut client).await, before, "{writes:?}");
     }

@@ -30,7 +30,7 @@ pub(crate) async fn start() -> (TestCluster, Client) {
 }
 
 async fn read(cluster: &TestCluster, prefix: &str) -> Database {
-    let wanted = ReadFilter {
+    let filter = ReadFilter {
         prefix: prefix.into(),
         values: true,
         ..ReadFilter::default()
@@ -39,7 +39,7 @@ async fn read(cluster: &TestCluster, prefix: &str) -> Database {
         directory: cluster.directory.path().to_owned(),
         min_free_bytes: 0,
     };
-    Database::read(&mut &copied(cluster).await[..], &wanted, &scratch).unwrap()
+    Database::read(&mut &copied(cluster).await[..], &filter, &scratch).unwrap()
 }
 
 pub(crate) async fn revision(client: &mut Client) -> i64 {
@@ -64,29 +64,29 @@ pub(crate) struct RandomHistory {
 }
 
 impl RandomHistory {
-    pub(crate) async fn step(&mut self, client: &mut Client, random: &mut Rng) {
-        let key = vec![b'/', random.u8(..12), b'/', random.u8(240..)];
-        let longest = random.choice([1, 50, 50, 900, 5000, 40_000]).unwrap();
-        let mut value = vec![0; random.usize(..longest)];
-        random.fill(&mut value);
-        match random.u8(..100) {
+    pub(crate) async fn step(&mut self, client: &mut Client, rng: &mut Rng) {
+        let key = vec![b'/', rng.u8(..12), b'/', rng.u8(240..)];
+        let max_value_bytes = rng.choice([1, 50, 50, 900, 5000, 40_000]).unwrap();
+        let mut value = vec![0; rng.usize(..max_value_bytes)];
+        rng.fill(&mut value);
+        match rng.u8(..100) {
             0..45 => drop(client.put(key, value, None).await.unwrap()),
             45..55 => {
-                let lease = random.choice(&self.leases).map_or(0, |it| it.0);
+                let lease = rng.choice(&self.leases).map_or(0, |it| it.0);
                 client.put(key, value, leased(lease)).await.unwrap();
             }
             55..65 => drop(client.delete(key, None).await.unwrap()),
             65..68 => {
                 let all = DeleteOptions::new().with_prefix();
                 client
-                    .delete(&key[..random.usize(1..4)], Some(all))
+                    .delete(&key[..rng.usize(1..4)], Some(all))
                     .await
                     .unwrap();
             }
             68..80 => {
-                let operations = (0..random.u8(1..30)).map(|last| {
+                let operations = (0..rng.u8(1..30)).map(|last| {
                     let key = [&key[..3], &[last]].concat();
-                    match random.bool() {
+                    match rng.bool() {
                         true => TxnOp::put(key, &value[..value.len() / 20], None),
                         false => TxnOp::delete(key, None),
                     }
@@ -97,25 +97,22 @@ impl RandomHistory {
                     .unwrap();
             }
             80..92 => {
-                let lease = client
-                    .lease_grant(random.i64(3000..9000), None)
-                    .await
-                    .unwrap();
+                let lease = client.lease_grant(rng.i64(3000..9000), None).await.unwrap();
                 self.leases.push((lease.id(), lease.ttl()));
             }
             92..96 if !self.leases.is_empty() => {
-                let (id, _) = self.leases.remove(random.usize(..self.leases.len()));
+                let (id, _) = self.leases.remove(rng.usize(..self.leases.len()));
                 client.lease_revoke(id).await.unwrap();
             }
             96 => drop(client.defragment().await.unwrap()),
             _ => {
-                let to = revision(client).await - random.choice([0, 5, 40]).unwrap();
-                if to > self.compacted {
-                    let waits = random
-                        .bool()
-                        .then(|| CompactionOptions::new().with_physical());
-                    client.compact(to, waits).await.unwrap();
-                    self.compacted = to;
+                let compact_revision =
+                    revision(client).await - rng.choice([0, 5, 40]).unwrap();
+                if compact_revision > self.compacted {
+                    let options =
+                        rng.bool().then(|| CompactionOptions::new().with_physical());
+                    client.compact(compact_revision, options).await.unwrap();
+                    self.compacted = compact_revision;
                 }
             }
         }
@@ -125,11 +122,11 @@ impl RandomHistory {
 /// A key, its metadata (create revision, mod revision, version and lease), and its value.
 pub(crate) type Record = (Vec<u8>, [i64; 4], Vec<u8>);
 
-/// Returns the keys that the database file reader finds at revision `at`.
-pub(crate) fn keys_in_file(database: &Database, at: i64) -> Vec<Record> {
+/// Returns the keys that the database file reader finds at revision `at_revision`.
+pub(crate) fn keys_in_file(database: &Database, at_revision: i64) -> Vec<Record> {
     let mut seen = Vec::new();
-    let result = database.keys(at, &mut |name, key| {
-        assert!(at < database.revision || key.current == key.at_revision);
+    let result = database.keys(at_revision, &mut |name, key| {
+        assert!(at_revision < database.revision || key.current == key.at_revision);
         if let Some(it) = key.at_revision {
             let numbers = [it.create_revision, it.mod_revision, it.version, it.lease];
             seen.push((name.to_vec(), numbers, database.value(&it)?.unwrap()));
@@ -140,12 +137,12 @@ pub(crate) fn keys_in_file(database: &Database, at: i64) -> Vec<Record> {
     seen
 }
 
-/// Returns the keys that etcd itself returns at revision `at`.
-pub(crate) async fn keys_in_etcd(client: &Client, at: i64) -> Vec<Record> {
-    let all = GetOptions::new().with_all_keys().with_revision(at);
+/// Returns the keys that etcd itself returns at revision `at_revision`.
+pub(crate) async fn keys_in_etcd(client: &Client, at_revision: i64) -> Vec<Record> {
+    let all = GetOptions::new().with_all_keys().with_revision(at_revision);
     let mut kv = client.kv_client().max_decoding_message_size(usize::MAX);
     let answer = kv.get("", Some(all)).await.unwrap();
-    let given = answer.kvs().iter().map(|it| {
+    let records = answer.kvs().iter().map(|it| {
         let numbers = [
             it.create_revision(),
             it.mod_revision(),
@@ -154,7 +151,7 @@ pub(crate) async fn keys_in_etcd(client: &Client, at: i64) -> Vec<Record> {
         ];
         (it.key().to_vec(), numbers, it.value().to_vec())
     });
-    given.collect()
+    records.collect()
 }
 
 #[tokio::test]
@@ -162,10 +159,10 @@ async fn the_reader_sees_what_etcd_gives_after_random_histories() {
     let seeds = std::env::var("ETCD_HISTORY_SEEDS").map_or(2, |it| it.parse().unwrap());
     for seed in 0..seeds {
         let (cluster, mut client) = start().await;
-        let (mut history, mut random) = (RandomHistory::default(), Rng::with_seed(seed));
+        let (mut history, mut rng) = (RandomHistory::default(), Rng::with_seed(seed));
         for round in 0..40 {
             for _ in 0..round {
-                history.step(&mut client, &mut random).await;
+                history.step(&mut client, &mut rng).await;
             }
             let (database, context) = (
                 read(&cluster, "").await,
@@ -179,7 +176,7 @@ async fn the_reader_sees_what_etcd_gives_after_random_histories() {
             );
             history.leases.sort_unstable();
             assert_eq!(database.leases, history.leases, "{context}");
-            for at in [newest, random.i64(history.compacted.max(1)..=newest)] {
+            for at in [newest, rng.i64(history.compacted.max(1)..=newest)] {
                 assert!(
                     keys_in_file(&database, at) == keys_in_etcd(&client, at).await,
                     "{context}, at {at}"
@@ -203,13 +200,13 @@ async fn the_reader_sees_what_etcd_gives_after_random_histories() {
     }
 }
 
-/// Runs one pass of a prefix restore. To simulate a crash, transaction number `dies_at` is applied
-/// but its response is lost. With 0, there is no crash.
+/// Runs one pass of a prefix restore. To simulate a crash, transaction number
+/// `crash_at_transaction` is applied but its response is lost. With 0, there is no crash.
 async fn run_restore_pass(
     cluster: &TestCluster,
     order: &PrefixOrder,
-    [backup, now]: [&Database; 2],
-    dies_at: usize,
+    [backup, current]: [&Database; 2],
+    crash_at_transaction: usize,
 ) -> io::Result<Tally> {
     let (member, mut sent) = (cluster.members[0].client().await, 0);
     let mut transact = |writes: &[Write]| {
@@ -217,26 +214,26 @@ async fn run_restore_pass(
             .block_on(member.write_unchanged(writes))
             .unwrap();
         sent += 1;
-        (sent != dies_at)
+        (sent != crash_at_transaction)
             .then_some(answer)
             .ok_or(io::Error::other("killed"))
     };
     let restore = Restore {
         order,
         backup,
-        cluster: now,
+        cluster: current,
         deletions: None,
     };
     tokio::task::block_in_place(|| restore.write_to_cluster(&mut transact, &mut |_| {}))
 }
 
 fn keys_with_remark(tally: &Tally, why: KeyRemark) -> String {
-    let of_it = tally
+    let matching = tally
         .named
         .iter()
         .chain(&tally.listed)
         .filter(|it| it.why == why);
-    let mut keys: Vec<_> = of_it.flat_map(|it| it.keys.clone()).collect();
+    let mut keys: Vec<_> = matching.flat_map(|it| it.keys.clone()).collect();
     keys.sort();
     keys.join(" ")
 }
@@ -268,7 +265,7 @@ async fn delete_prefix(client: &mut Client, prefix: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_minds_leases_and_other_writers() {
     let (cluster, mut client) = start().await;
-    for is_thorough in [false, true] {
+    for deletes_and_drops in [false, true] {
         delete_prefix(&mut client, "/").await;
         for key in [
             "/changed", "/d-early", "/d-late", "/d-plain", "/same", "/went", "out",
@@ -292,22 +289,22 @@ async fn a_restore_minds_leases_and_other_writers() {
             client.put(key, "new", None).await.unwrap();
         }
         let order = PrefixOrder {
-            delete_new: is_thorough,
+            delete_new: deletes_and_drops,
             with_leased: true,
-            drop_ended_leases: is_thorough,
+            drop_ended_leases: deletes_and_drops,
             revision: revision(&mut client).await,
             ..PrefixOrder::default()
         };
         client.put("/d-early", "theirs", None).await.unwrap();
         client.delete("/went", None).await.unwrap();
-        let now = read(&cluster, "/").await;
+        let current = read(&cluster, "/").await;
         client.put("/d-late", "theirs", None).await.unwrap();
         client.lease_revoke(leases[1]).await.unwrap();
 
-        let tally = run_restore_pass(&cluster, &order, [&backup, &now], 0)
+        let tally = run_restore_pass(&cluster, &order, [&backup, &current], 0)
             .await
             .unwrap();
-        let (ended, new, remark, counts) = match is_thorough {
+        let (ended, new, remark, counts) = match deletes_and_drops {
             true => (
                 " /d-ended=old /d-ends=old",
                 "",
@@ -350,27 +347,29 @@ async fn a_restore_that_dies_after_any_transaction_writes_nothing_twice() {
             .unwrap();
     }
     let backup = read(&cluster, "/").await;
-    for (dies_at, compacts) in [(1, false), (2, false), (3, false), (2, true)] {
+    for (crash_at_transaction, compacts) in
+        [(1, false), (2, false), (3, false), (2, true)]
+    {
         delete_prefix(&mut client, "/").await;
-        let now = read(&cluster, "/").await;
+        let current = read(&cluster, "/").await;
         let order = PrefixOrder {
-            revision: now.revision,
+            revision: current.revision,
             ..PrefixOrder::default()
         };
-        run_restore_pass(&cluster, &order, [&backup, &now], dies_at)
+        run_restore_pass(&cluster, &order, [&backup, &current], crash_at_transaction)
             .await
             .unwrap_err();
         assert_eq!(client.delete("/000", None).await.unwrap().deleted(), 1);
         client.put("/001", "theirs", None).await.unwrap();
         if compacts {
-            let (newest, waits) = (
+            let (newest, physical) = (
                 revision(&mut client).await,
                 CompactionOptions::new().with_physical(),
             );
-            client.compact(newest, Some(waits)).await.unwrap();
+            client.compact(newest, Some(physical)).await.unwrap();
         }
-        let now = read(&cluster, "/").await;
-        let tally = run_restore_pass(&cluster, &order, [&backup, &now], 0)
+        let current = read(&cluster, "/").await;
+        let tally = run_restore_pass(&cluster, &order, [&backup, &current], 0)
             .await
             .unwrap();
         let expected = if compacts {
@@ -441,16 +440,16 @@ async fn a_lock_stays_with_its_owner_unless_a_flag_says_otherwise() {
         for (key, lease) in [("/data", 0), ("/leader", owner), ("/lock", owner)] {
             client.put(key, "new", leased(lease)).await.unwrap();
         }
-        let now = read(&cluster, "/").await;
+        let current = read(&cluster, "/").await;
         let order = PrefixOrder {
             delete_new: flag == "delete",
             with_leased: !flag.is_empty(),
             only_missing: flag == "missing",
             overwrite_leased: flag == "overwrite",
-            revision: now.revision,
+            revision: current.revision,
             ..PrefixOrder::default()
         };
-        let tally = run_restore_pass(&cluster, &order, [&backup, &now], 0)
+        let tally = run_restore_pass(&cluster, &order, [&backup, &current], 0)
             .await
             .unwrap();
         assert_eq!(all(&mut client).await, expected, "{flag}");
@@ -477,22 +476,22 @@ async fn the_preview_predicts_the_growth_of_the_database() {
         }
         let backup = read(&cluster, &prefix).await;
         delete_prefix(&mut client, &prefix).await;
-        let now = read(&cluster, &prefix).await;
+        let current = read(&cluster, &prefix).await;
         let order = PrefixOrder {
-            revision: now.revision,
+            revision: current.revision,
             ..PrefixOrder::default()
         };
         let restore = Restore {
             order: &order,
             backup: &backup,
-            cluster: &now,
+            cluster: &current,
             deletions: None,
         };
         let (_, predicted) = restore.preview().unwrap();
-        run_restore_pass(&cluster, &order, [&backup, &now], 0)
+        run_restore_pass(&cluster, &order, [&backup, &current], 0)
             .await
             .unwrap();
-        let grown = read(&cluster, &prefix).await.live_bytes() - now.live_bytes();
+        let grown = read(&cluster, &prefix).await.live_bytes() - current.live_bytes();
         assert!(
             predicted.abs_diff(grown) < grown / 20,
             "values of {size} bytes: {predicted} predicted, {grown} used"
@@ -517,8 +516,8 @@ async fn recorded_deletions_keep_the_tally_through_compactions() {
         ..PrefixOrder::default()
     };
     client.delete("/theirs", None).await.unwrap();
-    let mut now = read(&cluster, "/").await;
-    run_restore_pass(&cluster, &order, [&backup, &now], 0)
+    let mut current = read(&cluster, "/").await;
+    run_restore_pass(&cluster, &order, [&backup, &current], 0)
         .await
         .unwrap();
     client.put("outside", "1", None).await.unwrap();
@@ -527,22 +526,22 @@ async fn recorded_deletions_keep_the_tally_through_compactions() {
     // removes them.
     let mut deletions = None;
     for compacted in [order.revision + 1, revision(&mut client).await] {
-        now = read(&cluster, "/").await;
+        current = read(&cluster, "/").await;
         let before = Restore {
             order: &order,
             backup: &backup,
-            cluster: &now,
+            cluster: &current,
             deletions: deletions.as_ref(),
         };
         deletions = before.record_deletions().unwrap();
         let physical = CompactionOptions::new().with_physical();
         client.compact(compacted, Some(physical)).await.unwrap();
 
-        now = read(&cluster, "/").await;
+        current = read(&cluster, "/").await;
         let after = Restore {
             order: &order,
             backup: &backup,
-            cluster: &now,
+            cluster: &current,
             deletions: deletions.as_ref(),
         };
         let (tally, _) = after.preview().unwrap();

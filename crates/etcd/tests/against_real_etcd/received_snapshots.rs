@@ -20,19 +20,25 @@ async fn writes_are_refused_until_the_next_entry() {
     // Wait for the entry that the leader commits when it sets the cluster version. On a busy
     // machine, that entry could otherwise be committed while the follower receives the snapshot.
     let version = etcd_version().minor_version();
-    let agreed = format!(r#""cluster version is updated","cluster-version":"{version}""#);
-    let is_agreed = |_: &MemberStatus| cluster.members[leader].log().contains(&agreed);
+    let version_log_line =
+        format!(r#""cluster version is updated","cluster-version":"{version}""#);
+    let has_cluster_version =
+        |_: &MemberStatus| cluster.members[leader].log().contains(&version_log_line);
     cluster
-        .wait_until(leader, "has the version of the cluster", is_agreed)
+        .wait_until(
+            leader,
+            "has the version of the cluster",
+            has_cluster_version,
+        )
         .await;
     cluster.members[follower].signal(Signal::STOP);
     // Write more than the 5000 entries that the leader keeps for slow followers.
     put(&cluster, leader, 6000, 10).await;
-    let leader_at = cluster.wait_until(leader, "answers", |_| true).await;
+    let leader_status = cluster.wait_until(leader, "answers", |_| true).await;
     cluster.members[follower].signal(Signal::CONT);
     let received = cluster
         .wait_until(follower, "has received the snapshot", |status| {
-            status.raft_index >= leader_at.raft_index
+            status.raft_index >= leader_status.raft_index
         })
         .await;
     assert!(received.raft_applied_index < 1000, "{received:?}");
@@ -48,7 +54,7 @@ async fn writes_are_refused_until_the_next_entry() {
     assert_eq!(client_of_leader.alarms().await.unwrap(), []);
     cluster
         .wait_until(follower, "has applied the entry", |status| {
-            status.raft_applied_index > leader_at.raft_index
+            status.raft_applied_index > leader_status.raft_index
         })
         .await;
     client.put("key", "value", None).await.unwrap();

@@ -93,7 +93,7 @@ async fn each_revision_is_rebuilt_as_etcd_answered_it() {
         directory: cluster.directory.path().to_owned(),
         min_free_bytes: 0,
     };
-    let (mut history, mut random) = (RandomHistory::default(), Rng::with_seed(55));
+    let (mut history, mut rng) = (RandomHistory::default(), Rng::with_seed(55));
     let member = cluster.members[0].client().await;
     let mut recording = Recording {
         watch: member.watch_all(2, 50),
@@ -104,16 +104,19 @@ async fn each_revision_is_rebuilt_as_etcd_answered_it() {
         expected: BTreeMap::new(),
     };
     for _ in 0..100 {
-        history.step(&mut client, &mut random).await;
+        history.step(&mut client, &mut rng).await;
         recording.catch_up(&mut client).await;
     }
     let mut base = scratch.file().unwrap();
     base.write_all(&copied(&cluster).await).unwrap();
-    let short = client.lease_grant(2, None).await.unwrap().id();
-    client.put("expires", "soon", leased(short)).await.unwrap();
+    let short_lease = client.lease_grant(2, None).await.unwrap().id();
+    client
+        .put("expires", "soon", leased(short_lease))
+        .await
+        .unwrap();
     while recording.expected.len() < 47 {
-        history.step(&mut client, &mut random).await;
-        match random.u8(..8) {
+        history.step(&mut client, &mut rng).await;
+        match rng.u8(..8) {
             0 => recording.sample(&mut client).await,
             _ => recording.catch_up(&mut client).await,
         }
@@ -154,10 +157,10 @@ async fn each_revision_is_rebuilt_as_etcd_answered_it() {
             && history.compacted > recording.changes[100].revision
     );
 
-    let wanted = ReadFilter::of("", None, true);
+    let filter = ReadFilter::of("", None, true);
     for (at, expected) in &recording.expected {
         let mut built = recording.build(&base, *at, &scratch);
-        let database = Database::read(&mut built, &wanted, &scratch).unwrap();
+        let database = Database::read(&mut built, &filter, &scratch).unwrap();
         assert_eq!(database.revision, *at);
         assert!(keys_in_file(&database, *at) == *expected, "revision {at}");
         let mut leases = expected.iter().map(|it| it.1[3]);
@@ -167,10 +170,10 @@ async fn each_revision_is_rebuilt_as_etcd_answered_it() {
         );
     }
 
-    let mut overtaken = recording.member.watch_all(2, 0);
+    let mut compacted_watch = recording.member.watch_all(2, 0);
     let ended = timeout(START_LIMIT, async {
         loop {
-            if let Err(why) = overtaken.next().await {
+            if let Err(why) = compacted_watch.next().await {
                 return why;
             }
         }

@@ -72,15 +72,15 @@ async fn revoked_access_is_named_and_stays_revoked_in_a_rewritten_snapshot() {
             .unwrap();
     }
     client.put("/app/key", "old", None).await.unwrap();
-    let disabled = users_of(&snapshot(&mut client).await, &scratch);
+    let auth_disabled = users_of(&snapshot(&mut client).await, &scratch);
     client.auth_enable().await.unwrap();
     let mut root = log_in(&url, "root", "old").await.unwrap();
     let backup = snapshot(&mut root).await;
-    let saved = users_of(&backup, &scratch);
-    assert_eq!(saved.user_names().len(), 66);
-    assert_eq!(extra_access(&saved, &saved, true), [""; 0]);
+    let backup_users = users_of(&backup, &scratch);
+    assert_eq!(backup_users.user_names().len(), 66);
+    assert_eq!(extra_access(&backup_users, &backup_users, true), [""; 0]);
     assert_eq!(
-        extra_access(&disabled, &saved, true),
+        extra_access(&auth_disabled, &backup_users, true),
         ["full access for every client until authentication is enabled again"]
     );
 
@@ -108,9 +108,9 @@ async fn revoked_access_is_named_and_stays_revoked_in_a_rewritten_snapshot() {
         "another password of user rotated",
         "more permissions of role narrowed",
     ];
-    assert_eq!(extra_access(&saved, &current, true), expected);
+    assert_eq!(extra_access(&backup_users, &current, true), expected);
     expected.remove(2);
-    assert_eq!(extra_access(&saved, &current, false), expected);
+    assert_eq!(extra_access(&backup_users, &current, false), expected);
 
     let mut file = scratch.file().unwrap();
     file.write_all(&backup).unwrap();

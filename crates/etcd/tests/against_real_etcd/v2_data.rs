@@ -36,7 +36,7 @@ async fn it_is_found_in_the_log_and_in_the_state() {
     cluster.start_all().await;
     let member = &cluster.members[0];
     let client = Client::connect([&member.client_url], None).await.unwrap();
-    let states = || {
+    let snap_file_count = || {
         let files = std::fs::read_dir(member.data_dir.join("member/snap")).unwrap();
         let names = files.flatten().map(|file| file.file_name());
         names
@@ -44,9 +44,9 @@ async fn it_is_found_in_the_log_and_in_the_state() {
             .count()
     };
     // Puts keys until etcd has written another `*.snap` file with its v2 store.
-    let write_state = async || {
-        let (before, started) = (states(), Instant::now());
-        while states() == before {
+    let write_snap_file = async || {
+        let (before, started) = (snap_file_count(), Instant::now());
+        while snap_file_count() == before {
             assert!(started.elapsed() < START_LIMIT, "{}", member.log_tail());
             client.kv_client().put("a", "GET /1/a", None).await.unwrap();
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -54,10 +54,10 @@ async fn it_is_found_in_the_log_and_in_the_state() {
     };
     let is_found = || has_v2_data(&member.data_dir).unwrap();
     assert!(!is_found(), "etcd's own requests do not count");
-    write_state().await;
+    write_snap_file().await;
     assert!(!is_found(), "etcd's own data does not count");
     put(&member.client_url, "hello");
     assert!(is_found(), "in the log");
-    write_state().await;
+    write_snap_file().await;
     assert!(is_found(), "in the state");
 }
