@@ -192,20 +192,24 @@ impl AuthData {
         }
         for (key, value) in &self.users {
             let name = text::escape_bytes(key);
-            let Some(now) = current.users.get(key) else {
+            let Some(in_current) = current.users.get(key) else {
                 extra.push(ExtraAccess::User(name));
                 continue;
             };
-            let (user, now) = (
+            let (user, in_current) = (
                 StoredUser::decode(&value[..])?,
-                StoredUser::decode(&now[..])?,
+                StoredUser::decode(&in_current[..])?,
             );
-            let has_other_password =
-                !user.password_hash.is_empty() && user.password_hash != now.password_hash;
+            let has_other_password = !user.password_hash.is_empty()
+                && user.password_hash != in_current.password_hash;
             if has_other_password && (compares_root_password || key != ROOT) {
                 extra.push(ExtraAccess::Password(name.clone()));
             }
-            for role in user.roles.iter().filter(|role| !now.roles.contains(role)) {
+            for role in user
+                .roles
+                .iter()
+                .filter(|role| !in_current.roles.contains(role))
+            {
                 extra.push(ExtraAccess::Role {
                     user: name.clone(),
                     role: text::escape_bytes(role.as_bytes()),
@@ -213,9 +217,17 @@ impl AuthData {
             }
         }
         for (key, value) in &self.roles {
-            let now = current.roles.get(key).map_or(&[][..], Vec::as_slice);
-            let (role, now) = (StoredRole::decode(&value[..])?, StoredRole::decode(now)?);
-            let is_granted = |wanted| now.permissions.iter().any(|it| it.covers(wanted));
+            let in_current = current.roles.get(key).map_or(&[][..], Vec::as_slice);
+            let (role, in_current) = (
+                StoredRole::decode(&value[..])?,
+                StoredRole::decode(in_current)?,
+            );
+            let is_granted = |permission| {
+                in_current
+                    .permissions
+                    .iter()
+                    .any(|it| it.covers(permission))
+            };
             if !role.permissions.iter().all(is_granted) {
                 extra.push(ExtraAccess::Permission(text::escape_bytes(key)));
             }
@@ -282,7 +294,7 @@ mod tests {
             key: key.into(),
             range_end: range_end.into(),
         };
-        for (granted, wanted, expected) in [
+        for (granted, requested, expected) in [
             ((0, "/a/", "/a0"), (0, "/a/", "/a0"), true),
             ((2, "/a/", "/a0"), (1, "/a/b/", "/a/b0"), true),
             ((2, "/a/", "/a0"), (2, "/a/b", ""), true),
@@ -295,8 +307,8 @@ mod tests {
             ((2, "/a/b/", "/a0"), (2, "/a/", "/a0"), false),
             ((2, "/a", ""), (2, "/a", "/b"), false),
         ] {
-            let covers = permission(granted).covers(&permission(wanted));
-            assert_eq!(covers, expected, "{granted:?} {wanted:?}");
+            let covers = permission(granted).covers(&permission(requested));
+            assert_eq!(covers, expected, "{granted:?} {requested:?}");
         }
     }
 

@@ -71,18 +71,18 @@ impl Change {
         ids.filter(|id| *id != 0)
     }
 
-    /// Returns this revision's puts and deletions of the keys that `wanted` selects.
-    pub fn of_keys(&self, wanted: &ReadFilter) -> impl Iterator<Item = KeyChange> {
+    /// Returns this revision's puts and deletions of the keys that `filter` selects.
+    pub fn of_keys(&self, filter: &ReadFilter) -> impl Iterator<Item = KeyChange> {
         let records = self.records.iter();
         let records = records.filter_map(|it| StoredKey::decode(&it[..]).ok());
-        let records = records.filter(|it| wanted.includes(&it.key));
+        let records = records.filter(|it| filter.includes(&it.key));
         records.map(|it| KeyChange {
             key: text::escape_bytes(&it.key),
             revision: self.revision,
             version: it.version,
             at_ms: self.seen_ms,
             after_ms: self.is_late.then_some(self.after_ms),
-            value: (wanted.values && it.version > 0)
+            value: (filter.values && it.version > 0)
                 .then(|| text::escape_bytes(&it.value)),
         })
     }
@@ -182,8 +182,10 @@ impl ChangeLog {
     ///
     /// If the temporary file cannot be written.
     pub fn add(&mut self, mut batch: Batch) -> io::Result<()> {
-        let wanted = self.last + 1..=self.target;
-        batch.changes.retain(|it| wanted.contains(&it.revision));
+        let missing_revisions = self.last + 1..=self.target;
+        batch
+            .changes
+            .retain(|it| missing_revisions.contains(&it.revision));
         self.last = batch.changes.last().map_or(self.last, |it| it.revision);
         let encoded = batch.encode_to_vec();
         self.batches += 1;

@@ -13,7 +13,7 @@ use prost::Message;
 use crate::pages::{Pages, Pair};
 use crate::reading::revision;
 
-/// How many revisions are considered, counting back from the wanted one. The search is limited,
+/// How many revisions are considered, counting back from the requested one. The search is limited,
 /// because no revision is safe if a client deletes and recreates its keys in every transaction.
 const REVISIONS_TO_TRY: i64 = 16;
 
@@ -73,12 +73,14 @@ pub struct SafeRevisionSearch {
 }
 
 impl SafeRevisionSearch {
-    /// Starts a search for the newest safe revision up to `wanted`. The snapshot must contain the
-    /// revision `wanted`.
+    /// Starts a search for the newest safe revision up to `requested_revision`. The snapshot must
+    /// contain the revision `requested_revision`.
     #[must_use]
-    pub fn new(wanted: i64) -> Self {
+    pub fn new(requested_revision: i64) -> Self {
         SafeRevisionSearch {
-            candidates: wanted.saturating_sub(REVISIONS_TO_TRY - 1).max(1)..=wanted,
+            candidates: requested_revision
+                .saturating_sub(REVISIONS_TO_TRY - 1)
+                .max(1)..=requested_revision,
             pages: Pages::default(),
             hasher: RandomState::new(),
             transactions: BTreeMap::new(),
@@ -116,7 +118,7 @@ impl SafeRevisionSearch {
         self.pages
             .finish()
             .map_err(|why| CompactionError::Unreadable(why.to_string()))?;
-        let wanted = *self.candidates.end();
+        let requested_revision = *self.candidates.end();
         let is_safe = |candidate: &i64| {
             !self
                 .transactions
@@ -126,7 +128,7 @@ impl SafeRevisionSearch {
         let mut candidates = self.candidates.rev();
         candidates
             .find(is_safe)
-            .ok_or(CompactionError::NoSafeRevision(wanted))
+            .ok_or(CompactionError::NoSafeRevision(requested_revision))
     }
 }
 

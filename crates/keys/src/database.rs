@@ -10,8 +10,8 @@ use crate::report::User;
 use crate::scratch::SpillBuffer;
 use crate::sorting::{Sorted, Sorter};
 
-/// The parts of an etcd database that a reader has selected with `Wanted`. The keys are kept in
-/// temporary files.
+/// The parts of an etcd database that a reader has selected with a `ReadFilter`. The keys are kept
+/// in temporary files.
 pub struct Database {
     /// The newest revision.
     pub revision: i64,
@@ -44,6 +44,7 @@ pub struct Version {
     /// The bytes that the key, the value and etcd's metadata take in a database page.
     pub stored_bytes: u64,
     pub(crate) hash: u64,
+    /// The offset of the value in the database's buffer of values.
     pub(crate) value_at: u64,
 }
 
@@ -65,18 +66,18 @@ impl Revision {
     /// Returns the fields as an array for the sorter. The first two, the revision and the
     /// sub-revision, determine the sort order.
     pub(crate) fn numbers(&self) -> [i64; 10] {
-        let it = &self.version;
+        let version = &self.version;
         [
-            it.mod_revision,
+            version.mod_revision,
             self.sub,
             self.page as i64,
-            it.create_revision,
-            it.version,
-            it.lease,
-            it.value_bytes as i64,
-            it.stored_bytes as i64,
-            it.hash as i64,
-            it.value_at as i64,
+            version.create_revision,
+            version.version,
+            version.lease,
+            version.value_bytes as i64,
+            version.stored_bytes as i64,
+            version.hash as i64,
+            version.value_at as i64,
         ]
     }
 
@@ -158,18 +159,22 @@ impl Database {
         Ok(Some(value))
     }
 
-    /// Calls `each` for every key in order, including deleted keys whose history is not compacted
-    /// yet. `then` is the revision for [`Key::at_revision`].
+    /// Calls `visit` for every key in order, including deleted keys whose history is not compacted
+    /// yet. `earlier_revision` is the revision for [`Key::at_revision`].
     ///
     /// # Errors
     ///
-    /// If `each` fails, or a temporary file cannot be read.
-    pub fn keys(&self, then: i64, each: KeyVisitor<'_, Key>) -> io::Result<()> {
+    /// If `visit` fails, or a temporary file cannot be read.
+    pub fn keys(
+        &self,
+        earlier_revision: i64,
+        visit: KeyVisitor<'_, Key>,
+    ) -> io::Result<()> {
         let mut rows = self.revisions.sorted()?;
         while let Some(name) = rows.key().map(<[u8]>::to_vec) {
-            let key = self.read_key(&mut rows, &name, then)?;
+            let key = self.read_key(&mut rows, &name, earlier_revision)?;
             if key.last_changed_revision > 0 {
-                each(&name, key)?;
+                visit(&name, key)?;
             }
         }
         Ok(())
@@ -203,24 +208,36 @@ impl Database {
         Ok(Some(hasher.finish()))
     }
 
-    /// Calls `each` for every key of either database, in order, with its current version in `self`
-    /// and its state in `other`. `then` is the revision for [`Key::at_revision`] in `other`.
+    /// Calls `visit` for every key of either database, in order, with its current version in `self`
+    /// and its state in `other`. `earlier_revision` is the revision for [`Key::at_revision`] in
+    /// `other`.
     pub(crate) fn zip_keys(
         &self,
         other: &Database,
-        then: i64,
-        each: KeyVisitor<'_, (Option<Version>, Key)>,
+        earlier_revision: i64,
+        visit: KeyVisitor<'_, (Option<Version>, Key)>,
     ) -> io::Result<()> {
         let (mut own, mut others) = (self.revisions.sorted()?, other.revisions.sorted()?);
         while let Some(name) = own.key().into_iter().chain(others.key()).min() {
             let name = name.to_vec();
-            let here = self.read_key(&mut own, &name, 0)?.current;
-            each(&name, (here, other.read_key(&mut others, &name, then)?))?;
+            let own_version = self.read_key(&mut own, &name, 0)?.current;
+            visit(
+                &name,
+                (
+                    own_version,
+                    other.read_key(&mut others, &name, earlier_revision)?,
+                ),
+            )?;
         }
         Ok(())
     }
 
-    fn read_key(&self, rows: &mut Sorted<'_>, name: &[u8], then: i64) -> io::Result<Key> {
+    fn read_key(
+        &self,
+        rows: &mut Sorted<'_>,
+        name: &[u8],
+        earlier_revision: i64,
+    ) -> io::Result<Key> {
         let mut key = Key::default();
         while let Some((_, numbers)) = rows.next_of(name)? {
             let Revision { version, page, .. } = Revision::of(numbers);
@@ -232,7 +249,7 @@ impl Database {
             key.current = Some(version).filter(|it| it.version > 0);
             key.last_changed_revision = version.mod_revision;
             key.old_bytes += version.stored_bytes;
-            if key.last_changed_revision <= then {
+            if key.last_changed_revision <= earlier_revision {
                 key.at_revision = key.current;
             }
         }

@@ -9,16 +9,22 @@ use crate::{Database, Version, text};
 /// A callback that receives each line of the output.
 pub type LineSink<'a> = &'a mut dyn FnMut(KeyLine) -> io::Result<()>;
 
-fn shown_key(database: &Database, name: &[u8], it: &Version) -> io::Result<ShownKey> {
+fn shown_key(
+    database: &Database,
+    name: &[u8],
+    version: &Version,
+) -> io::Result<ShownKey> {
     Ok(ShownKey {
         key: text::escape_bytes(name),
-        create_revision: it.create_revision,
-        mod_revision: it.mod_revision,
-        version: it.version,
-        lease: (it.lease != 0).then(|| format!("{:016x}", it.lease)),
-        lease_seconds: database.lease(it.lease),
-        value_bytes: it.value_bytes,
-        value: database.value(it)?.map(|value| text::escape_bytes(&value)),
+        create_revision: version.create_revision,
+        mod_revision: version.mod_revision,
+        version: version.version,
+        lease: (version.lease != 0).then(|| format!("{:016x}", version.lease)),
+        lease_seconds: database.lease(version.lease),
+        value_bytes: version.value_bytes,
+        value: database
+            .value(version)?
+            .map(|value| text::escape_bytes(&value)),
     })
 }
 

@@ -83,8 +83,9 @@ pub fn compare(
     };
     copy.zip_keys(source, revision, &mut |name, (copied, original)| {
         match (&copied, &original.current, &original.at_revision) {
-            (Some(copied), Some(now), _)
-                if identity(copied) == identity(now) && copied.has_value_of(now) =>
+            (Some(copied), Some(current), _)
+                if identity(copied) == identity(current)
+                    && copied.has_value_of(current) =>
             {
                 result.equal += 1
             }

@@ -8,6 +8,7 @@ pub use std::os::unix::fs::FileExt;
 /// A substitute for `std::os::unix::fs::FileExt`. Unlike the original, it moves the file's cursor.
 #[cfg(not(unix))]
 pub trait FileExt {
+    /// Moves the file's cursor to `offset`, and returns the file.
     fn at(&self, offset: u64) -> io::Result<&std::fs::File>;
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {

@@ -115,28 +115,28 @@ struct PageRecords<'a> {
 
 impl PageRecords<'_> {
     fn note(&mut self, pair: &Pair<'_>) -> io::Result<()> {
-        let (page, inside) = (pair.page as i64, pair.inside as i64);
+        let (page, inline_bucket) = (pair.page as i64, pair.inside as i64);
         // `etcdutl snapshot restore --bump-revision` stores the new revision with an empty record.
         if let (Some((main @ 1.., 0, false)), []) = (revision(pair.key), pair.value) {
-            return self.others.record(&[page, inside, main, 0], &[]);
+            return self.others.record(&[page, inline_bucket, main, 0], &[]);
         }
-        let read = revision(pair.key).and_then(|(main, sub, deletes)| {
+        let decoded = revision(pair.key).and_then(|(main, sub, is_tombstone)| {
             let stored = StoredKey::decode(pair.value).ok()?;
-            let is_consistent = match deletes {
+            let is_consistent = match is_tombstone {
                 true => stored.version == 0,
                 false => stored.version > 0 && stored.mod_revision == main,
             };
             (is_consistent && main > 0 && !stored.key.is_empty())
                 .then_some((main, sub, stored))
         });
-        let Some((main, sub, stored)) = read else {
-            let numbers = [page, inside, 0, pair.key.len() as i64];
+        let Some((main, sub, stored)) = decoded else {
+            let numbers = [page, inline_bucket, 0, pair.key.len() as i64];
             return self
                 .others
                 .record(&numbers, &[pair.key, pair.value].concat());
         };
         if pair.is_last {
-            self.others.record(&[page, inside, main, 0], &[])?;
+            self.others.record(&[page, inline_bucket, main, 0], &[])?;
         }
         if !self.wanted.includes(&stored.key) {
             return Ok(());
@@ -171,11 +171,11 @@ impl Database {
     /// If the data is damaged or truncated, or there is no space for temporary files.
     pub fn read(
         data: &mut dyn Read,
-        wanted: &ReadFilter,
+        filter: &ReadFilter,
         scratch: &Scratch,
     ) -> Result<Self, KeysError> {
-        let mut notes = PageRecords {
-            wanted,
+        let mut records = PageRecords {
+            wanted: filter,
             revisions: Sorter::new(scratch),
             values: SpillBuffer::new(scratch),
             others: SpillBuffer::new(scratch),
@@ -186,17 +186,18 @@ impl Database {
             piece.clear();
             let read = data.take(READ_CHUNK_BYTES as u64).read_to_end(&mut piece);
             read.map_err(|why| KeysError::ReadFailed(length + piece.len() as u64, why))?;
-            let (whole, rest) = piece.split_at(piece.len() - piece.len() % MIN_PAGE_SIZE);
-            length += whole.len() as u64;
-            if !wanted.skips_checksum {
-                sum.update(whole);
+            let (whole_pages, rest) =
+                piece.split_at(piece.len() - piece.len() % MIN_PAGE_SIZE);
+            length += whole_pages.len() as u64;
+            if !filter.skips_checksum {
+                sum.update(whole_pages);
             }
-            pages.visit(whole, Some(&mut |pair| notes.note(pair)))?;
+            pages.visit(whole_pages, Some(&mut |pair| records.note(pair)))?;
             if piece.len() < READ_CHUNK_BYTES || pages.is_other {
                 break rest;
             }
         };
-        notes.revisions.end_run()?;
+        records.revisions.end_run()?;
         let mut database = Database {
             // A cluster that was never written to is at revision 1.
             revision: 1,
@@ -206,11 +207,11 @@ impl Database {
             users: Vec::new(),
             auth: AuthData::default(),
             tree: pages.tree()?,
-            revisions: notes.revisions,
-            values: wanted.values.then_some(notes.values),
+            revisions: records.revisions,
+            values: filter.values.then_some(records.values),
         };
-        database.load_live_records(&notes.others)?;
-        match wanted.skips_checksum
+        database.load_live_records(&records.others)?;
+        match filter.skips_checksum
             || checksum.is_empty()
             || *checksum == sum.finalize()[..]
         {
@@ -223,11 +224,13 @@ impl Database {
     /// free pages.
     fn load_live_records(&mut self, others: &SpillBuffer) -> Result<(), KeysError> {
         let mut records = others.records(0..others.length());
-        while let Some(([page, inside, newest, split], pair)) = records.next()? {
-            let (key, value) = pair.split_at(split as usize);
+        while let Some(([page, inline_bucket, newest, key_length], pair)) =
+            records.next()?
+        {
+            let (key, value) = pair.split_at(key_length as usize);
             let damaged = |what| self.tree.damaged(page as u64, what);
             let bucket = match self.tree.bucket(page as u64) {
-                Bucket::Root => Bucket::numbered(inside),
+                Bucket::Root => Bucket::numbered(inline_bucket),
                 bucket => bucket,
             };
             match (bucket, key) {

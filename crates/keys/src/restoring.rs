@@ -25,6 +25,7 @@ pub const MAX_TXN_BYTES: u64 = 256 << 10;
 /// The size limit for one list of key names in a tally. The lists of all reasons together must fit
 /// into one entry of the state store.
 const NAMED_BYTES: usize = 24_000;
+/// The size limit for one list of key names in `Tally::listed`, as opposed to `Tally::named`.
 const LISTED_BYTES: usize = 8_000;
 
 impl PrefixOrder {
@@ -34,14 +35,14 @@ impl PrefixOrder {
     }
 
     /// Returns the filter for the keys that this restore has to read.
-    pub fn wanted(&self, values: bool) -> ReadFilter {
+    pub fn wanted(&self, keeps_values: bool) -> ReadFilter {
         ReadFilter {
             more_prefixes: self
                 .more_prefixes
                 .iter()
                 .map(|it| text::bytes(it))
                 .collect(),
-            ..ReadFilter::of(&self.prefix, None, values)
+            ..ReadFilter::of(&self.prefix, None, keeps_values)
         }
     }
 }
@@ -71,6 +72,7 @@ struct Change {
 }
 
 impl Change {
+    /// Whether the change detaches the key from the lease that holds it in the cluster.
     fn takes_from_lease(&self) -> bool {
         let lease = |it: Option<Version>| it.map_or(0, |it| it.lease);
         ![0, lease(self.to)].contains(&lease(self.from))
@@ -112,7 +114,7 @@ impl Tally {
             }
             _ => (&mut self.listed, LISTED_BYTES),
         };
-        let at = lists
+        let index = lists
             .iter()
             .position(|it| it.why == why)
             .unwrap_or_else(|| {
@@ -123,15 +125,15 @@ impl Tally {
                 });
                 lists.len() - 1
             });
-        let named = &mut lists[at];
-        if named.count == named.keys.len() as u64 {
-            named.keys.push(text::escape_bytes(key));
+        let list = &mut lists[index];
+        if list.count == list.keys.len() as u64 {
+            list.keys.push(text::escape_bytes(key));
             // In JSON, each name takes three more bytes: two quotes and a comma.
-            if named.keys.iter().map(|it| it.len() + 3).sum::<usize>() > limit {
-                named.keys.pop();
+            if list.keys.iter().map(|it| it.len() + 3).sum::<usize>() > limit {
+                list.keys.pop();
             }
         }
-        named.count += 1;
+        list.count += 1;
     }
 
     fn count(&mut self, key: &[u8], change: &Change) {

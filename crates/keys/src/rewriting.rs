@@ -33,12 +33,12 @@ pub(crate) fn compacted_revision(meta: &BTreeMap<Vec<u8>, Vec<u8>>) -> i64 {
 }
 
 /// The key of a record in the bucket `key`.
-fn record_key(main: i64, sub: i64, deletes: bool) -> Vec<u8> {
+fn record_key(main: i64, sub: i64, is_tombstone: bool) -> Vec<u8> {
     [
         &main.to_be_bytes()[..],
         b"_",
         &sub.to_be_bytes(),
-        if deletes { b"t" } else { b"" },
+        if is_tombstone { b"t" } else { b"" },
     ]
     .concat()
 }
@@ -95,7 +95,7 @@ pub fn rewrite(
     let meta = buckets.get(&b"meta"[..]).ok_or_else(damaged)?;
     let mut meta = BTreeMap::from_iter(reader.collect(meta)?);
     let compacted = compacted_revision(&meta);
-    let mut current = CopiedKeys::default();
+    let mut copied = CopiedKeys::default();
     let mut keys_with_unknown_ttl = 0;
     // Buckets are visited in name order, so `key` is done before `lease` and `meta`, which depend
     // on its result.
@@ -109,24 +109,27 @@ pub fn rewrite(
                     Some(log) => scan_changed(&reader, bucket, compacted, log, visit),
                     None => reader.scan(bucket, visit),
                 };
-                current = copy_current(&records, leases, scratch, &mut writer)?;
+                copied = copy_current(&records, leases, scratch, &mut writer)?;
             }
             (b"lease", _) if leases == Leases::Drop => {}
             (b"lease", Some(log)) => {
-                let mut all = with_leases(reader.collect(bucket)?, &current.leases, log)?;
+                let mut lease_entries =
+                    with_leases(reader.collect(bucket)?, &copied.leases, log)?;
                 // Add any lease that keys refer to but that is missing, because etcd would never
                 // expire those keys.
-                for (id, keys) in &current.leases {
+                for (id, keys) in &copied.leases {
                     let (key, unknown) = lease_entry(*id, UNKNOWN_TTL_SECONDS);
-                    all.entry(key).or_insert_with(|| {
+                    lease_entries.entry(key).or_insert_with(|| {
                         keys_with_unknown_ttl += keys;
                         unknown
                     });
                 }
-                all.iter().try_for_each(|(id, it)| writer.put(id, it))?;
+                lease_entries
+                    .iter()
+                    .try_for_each(|(id, it)| writer.put(id, it))?;
             }
-            (b"meta", _) if current.revision > 0 => {
-                let mark = record_key(current.revision.max(compacted), 0, false);
+            (b"meta", _) if copied.revision > 0 => {
+                let mark = record_key(copied.revision.max(compacted), 0, false);
                 meta.extend(COMPACTION_META_KEYS.map(|key| (key.to_vec(), mark.clone())));
                 meta.iter()
                     .try_for_each(|(key, value)| writer.put(key, value))?;
@@ -159,10 +162,10 @@ fn scan_changed(
     }
     // Start at the compaction revision, because a compaction may have removed the last records. A
     // new cluster is at revision 1 without any record.
-    let mut reached = compacted.max(1);
+    let mut last_revision = compacted.max(1);
     reader.scan(bucket, &mut |key, value| {
         let (main, ..) = revision(key).ok_or_else(damaged)?;
-        reached = reached.max(main);
+        last_revision = last_revision.max(main);
         match main <= changes.target {
             true => visit(key, value),
             false => Ok(()),
@@ -170,21 +173,21 @@ fn scan_changed(
     })?;
     changes.scan(&mut |batch| {
         for change in batch.changes {
-            if change.revision != reached + 1 {
+            if change.revision != last_revision + 1 {
                 continue;
             }
-            reached += 1;
+            last_revision += 1;
             for (sub, record) in (0..).zip(&change.records) {
-                let deletes = StoredKey::decode(&record[..])?.version == 0;
-                visit(&record_key(reached, sub, deletes), record)?;
+                let is_tombstone = StoredKey::decode(&record[..])?.version == 0;
+                visit(&record_key(last_revision, sub, is_tombstone), record)?;
             }
         }
         Ok(())
     })?;
-    match reached < changes.target {
+    match last_revision < changes.target {
         true => Err(io::Error::other(format!(
             "revision {} is missing",
-            reached + 1
+            last_revision + 1
         ))),
         false => Ok(()),
     }
@@ -201,17 +204,17 @@ fn lease_entry(id: i64, ttl: i64) -> Entry {
 /// the change log recorded.
 fn with_leases(
     stored: Vec<Entry>,
-    attached: &BTreeMap<i64, u64>,
+    attached_key_counts: &BTreeMap<i64, u64>,
     changes: &ChangeLog,
 ) -> io::Result<BTreeMap<Vec<u8>, Vec<u8>>> {
-    let mut all = BTreeMap::from_iter(stored);
+    let mut lease_entries = BTreeMap::from_iter(stored);
     changes.scan(&mut |batch| {
         let granted = batch.leases.into_iter();
-        let granted = granted.filter(|(id, _)| attached.contains_key(id));
-        all.extend(granted.map(|(id, ttl)| lease_entry(id, ttl)));
+        let granted = granted.filter(|(id, _)| attached_key_counts.contains_key(id));
+        lease_entries.extend(granted.map(|(id, ttl)| lease_entry(id, ttl)));
         Ok(())
     })?;
-    Ok(all)
+    Ok(lease_entries)
 }
 
 /// A summary of the key records that were copied.
@@ -232,21 +235,21 @@ fn copy_current(
     let (mut sorter, mut count) = (Sorter::new(scratch), 0);
     records(&mut |_, value| {
         let stored = StoredKey::decode(value)?;
-        let stays = stored.version > 0 && (stored.lease == 0 || leases == Leases::Keep);
+        let is_kept = stored.version > 0 && (stored.lease == 0 || leases == Leases::Keep);
         let mut numbers = [0; 10];
-        numbers[..3].copy_from_slice(&[count, stays.into(), stored.lease]);
+        numbers[..3].copy_from_slice(&[count, is_kept.into(), stored.lease]);
         count += 1;
         sorter.add((stored.key, numbers))
     })?;
     sorter.end_run()?;
     let (mut rows, mut is_current) = (sorter.sorted()?, vec![false; count as usize]);
-    let mut current = CopiedKeys::default();
+    let mut copied = CopiedKeys::default();
     while let Some(key) = rows.key().map(<[u8]>::to_vec) {
-        while let Some((_, [position, stays, lease, ..])) = rows.next_of(&key)? {
-            if stays == 1 && rows.key() != Some(&key) {
+        while let Some((_, [position, is_kept, lease, ..])) = rows.next_of(&key)? {
+            if is_kept == 1 && rows.key() != Some(&key) {
                 is_current[position as usize] = true;
                 if lease != 0 {
-                    *current.leases.entry(lease).or_default() += 1;
+                    *copied.leases.entry(lease).or_default() += 1;
                 }
             }
         }
@@ -254,7 +257,7 @@ fn copy_current(
     let mut is_current = is_current.into_iter();
     records(&mut |key, value| {
         let (main, sub, _) = revision(key).ok_or_else(damaged)?;
-        current.revision = main;
+        copied.revision = main;
         match (is_current.next(), is_current.len()) {
             (Some(true), _) => writer.put(key, value),
             // etcdutl reads the database's revision from the last record, so that record is always
@@ -270,5 +273,5 @@ fn copy_current(
             _ => Ok(()),
         }
     })?;
-    Ok(current)
+    Ok(copied)
 }

@@ -110,13 +110,13 @@ pub(crate) struct RangeReader<'a> {
 }
 
 impl Read for RangeReader<'_> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let (tape, at) = (self.tape, self.range.start);
-        let length = (self.range.end - at).min(into.len() as u64) as usize;
-        let into = &mut into[..length];
-        let read = match &tape.file {
-            Some(file) if at < tape.in_file => file.read_at(into, at)?,
-            _ => (&tape.rest[(at - tape.in_file) as usize..]).read(into)?,
+    fn read(&mut self, output: &mut [u8]) -> io::Result<usize> {
+        let (buffer, offset) = (self.tape, self.range.start);
+        let length = (self.range.end - offset).min(output.len() as u64) as usize;
+        let output = &mut output[..length];
+        let read = match &buffer.file {
+            Some(file) if offset < buffer.in_file => file.read_at(output, offset)?,
+            _ => (&buffer.rest[(offset - buffer.in_file) as usize..]).read(output)?,
         };
         self.range.start += read as u64;
         Ok(read)

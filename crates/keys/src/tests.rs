@@ -31,9 +31,9 @@ fn file(history: &[(&str, usize)]) -> Vec<u8> {
 fn read_with(
     mut file: &[u8],
     prefix: &str,
-    stays_free: u64,
+    min_free_bytes: u64,
 ) -> Result<Database, KeysError> {
-    let wanted = ReadFilter {
+    let filter = ReadFilter {
         prefix: prefix.into(),
         values: true,
         ..ReadFilter::default()
@@ -41,10 +41,10 @@ fn read_with(
     let directory = std::env::temp_dir();
     Database::read(
         &mut file,
-        &wanted,
+        &filter,
         &Scratch {
             directory,
-            min_free_bytes: stays_free,
+            min_free_bytes,
         },
     )
 }
@@ -64,26 +64,30 @@ fn names(file: &[u8]) -> Result<String, String> {
 
 #[test]
 fn damage_is_named_with_its_place() {
-    let whole = file(&[("b", 9), ("a", 9)]);
-    assert_eq!(names(&whole).unwrap(), "a b");
-    let second = 5 * PAGE;
+    let intact = file(&[("b", 9), ("a", 9)]);
+    assert_eq!(names(&intact).unwrap(), "a b");
+    let second_leaf_offset = 5 * PAGE;
     for (at, what) in [
         (0, "is missing"),
         (29, "has an entry that does not fit into it"),
         (39, "has a damaged key"),
         (49, "has a damaged key"),
     ] {
-        let mut damaged = whole.clone();
-        damaged[second + at] ^= 0x7f;
+        let mut damaged = intact.clone();
+        damaged[second_leaf_offset + at] ^= 0x7f;
         assert_eq!(
             names(&damaged).unwrap_err(),
             format!("page 5 of its database, at byte 20480, {what}")
         );
     }
-    assert!(names(&whole[..second]).unwrap_err().starts_with("page 5"));
-    let mut snapshot = [&whole[..], &Sha256::digest(&whole)].concat();
+    assert!(
+        names(&intact[..second_leaf_offset])
+            .unwrap_err()
+            .starts_with("page 5")
+    );
+    let mut snapshot = [&intact[..], &Sha256::digest(&intact)].concat();
     assert_eq!(names(&snapshot).unwrap(), "a b");
-    snapshot[second + 60] ^= 1;
+    snapshot[second_leaf_offset + 60] ^= 1;
     assert!(names(&snapshot).unwrap_err().contains("checksum"));
 }
 

@@ -16,19 +16,19 @@ pub(crate) const MAX_LISTED_PREFIXES: usize = 50;
 const SEPARATORS: &[u8] = b"/:|._-";
 
 /// Returns the prefix under which a key is grouped: the key up to its last separator, but at most
-/// `depth` segments after the offset `from`. A key without a separator is cut before its first
+/// `depth` segments after the offset `start`. A key without a separator is cut before its first
 /// digit.
-fn prefix_of(key: &[u8], from: usize, depth: u8) -> &[u8] {
+fn prefix_of(key: &[u8], start: usize, depth: u8) -> &[u8] {
     // A leading separator does not end a segment.
-    let positions = || from + 1..key.len();
+    let positions = || start + 1..key.len();
     let end = SEPARATORS.iter().find_map(|separator| {
         let found = positions().filter(|at| key[*at] == *separator);
         Some(found.take(depth.into()).last()? + 1)
     });
     let digit = || {
-        (from..key.len())
+        (start..key.len())
             .find(|at| key[*at].is_ascii_digit())
-            .filter(|at| *at > from)
+            .filter(|at| *at > start)
     };
     &key[..end.or_else(digit).unwrap_or(key.len())]
 }
@@ -84,25 +84,26 @@ pub fn of(database: &Database, prefix: &[u8], depth: u8) -> io::Result<Usage> {
     };
     usage.total.prefix = text::escape_bytes(prefix);
     // Keys are visited in order, so only the prefixes of the current key can still grow.
-    let mut open: Vec<(Vec<u8>, PrefixUsage)> = Vec::new();
+    let mut open_groups: Vec<(Vec<u8>, PrefixUsage)> = Vec::new();
     database.keys(0, &mut |name, key| {
-        open.extract_if(.., |(it, _)| !name.starts_with(it))
+        open_groups
+            .extract_if(.., |(it, _)| !name.starts_with(it))
             .for_each(|it| usage.rank(it));
-        let own = prefix_of(name, prefix.len(), depth);
+        let group_prefix = prefix_of(name, prefix.len(), depth);
         let key_usage = PrefixUsage {
             keys: key.current.is_some().into(),
             bytes: key.current.map_or(0, |it| it.stored_bytes),
             old_bytes: key.old_bytes,
             ..PrefixUsage::default()
         };
-        match open.iter_mut().find(|(it, _)| it == own) {
+        match open_groups.iter_mut().find(|(it, _)| it == group_prefix) {
             Some((_, sum)) => {
                 sum.add(&key_usage);
                 sum.prefix.clear();
             }
             // A group is named after its only key until a second key is added.
-            None => open.push((
-                own.to_vec(),
+            None => open_groups.push((
+                group_prefix.to_vec(),
                 PrefixUsage {
                     prefix: text::escape_bytes(name),
                     ..key_usage
@@ -111,15 +112,15 @@ pub fn of(database: &Database, prefix: &[u8], depth: u8) -> io::Result<Usage> {
         }
         Ok(())
     })?;
-    open.into_iter().for_each(|it| usage.rank(it));
-    let all = usage.total.all_bytes().max(1) as f64;
+    open_groups.into_iter().for_each(|it| usage.rank(it));
+    let total_bytes = usage.total.all_bytes().max(1) as f64;
     for row in usage
         .prefixes
         .iter_mut()
         .chain(&mut usage.others)
         .chain([&mut usage.total])
     {
-        row.share = row.all_bytes() as f64 / all;
+        row.share = row.all_bytes() as f64 / total_bytes;
     }
     Ok(usage)
 }

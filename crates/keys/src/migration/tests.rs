@@ -26,7 +26,7 @@ struct Data {
 
 impl Data {
     fn random(rng: &mut Rng) -> Self {
-        let named = |rng: &mut Rng| {
+        let random_entries = |rng: &mut Rng| {
             (0..rng.u8(1..4))
                 .map(|number| (format!("n{number}"), "a".to_owned()))
                 .collect()
@@ -36,8 +36,8 @@ impl Data {
                 .map(|revision| (revision, (rng.u8(..), rng.i64(0..3))))
                 .collect(),
             leases: [(1, 60), (2, 60), (3, 60)].into(),
-            users: named(rng),
-            v2_keys: named(rng),
+            users: random_entries(rng),
+            v2_keys: random_entries(rng),
             is_unreadable: false,
         }
     }
@@ -137,15 +137,15 @@ fn the_result_is_equal_exactly_if_nothing_differs() {
     let mut rng = Rng::with_seed(seed);
     let mut kinds = BTreeSet::new();
     for _ in 0..400 {
-        let mut all = vec![Data::random(&mut rng); COPY + 1];
-        let revision = all[0].reading().revision;
+        let mut datasets = vec![Data::random(&mut rng); COPY + 1];
+        let revision = datasets[0].reading().revision;
         // Member 0 is the reference member, from which the snapshot was taken.
         for index in (1..=COPY).filter(|_| rng.u8(..4) == 0).collect::<Vec<_>>() {
-            kinds.insert(all[index].change(&mut rng, index == COPY));
+            kinds.insert(datasets[index].change(&mut rng, index == COPY));
         }
-        let (source, reference) = (all[0].database(), all[0].reading());
+        let (source, reference) = (datasets[0].database(), datasets[0].reading());
         let mut members = MemberReport::default();
-        for member in &all[1..COPY] {
+        for member in &datasets[1..COPY] {
             let has_same_keys = member.database().digest(revision).unwrap()
                 == source.digest(revision).unwrap();
             let differences =
@@ -162,11 +162,11 @@ fn the_result_is_equal_exactly_if_nothing_differs() {
                 },
             );
         }
-        let comparison = compare(&all[COPY].database(), &source, revision).unwrap();
+        let comparison = compare(&datasets[COPY].database(), &source, revision).unwrap();
         assert_eq!(
             comparison.is_equal(&members),
-            all.iter().all(|data| *data == all[0]),
-            "seed {seed}: {all:#?} {comparison:?} {members:?}"
+            datasets.iter().all(|data| *data == datasets[0]),
+            "seed {seed}: {datasets:#?} {comparison:?} {members:?}"
         );
     }
     assert_eq!(kinds.len(), 5, "{kinds:?}");

@@ -28,11 +28,11 @@ pub(crate) fn damaged() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "the database is damaged")
 }
 
-fn child_page(branch: &[u8], element_at: usize, depth: u8) -> io::Result<u64> {
+fn child_page(branch: &[u8], element_offset: usize, depth: u8) -> io::Result<u64> {
     if depth >= DEPTH_LIMIT {
         return Err(damaged());
     }
-    u64_at(branch, element_at + 8).ok_or_else(damaged)
+    u64_at(branch, element_offset + 8).ok_or_else(damaged)
 }
 
 pub(crate) struct Reader<'a> {
@@ -93,15 +93,24 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn sample_below(&self, number: u64, depth: u8, visit: Visit<'_>) -> io::Result<()> {
+    fn sample_below(
+        &self,
+        page_number: u64,
+        depth: u8,
+        visit: Visit<'_>,
+    ) -> io::Result<()> {
         const CHILDREN_PER_BRANCH: usize = 8;
-        let page = self.page(number)?;
+        let page = self.page(page_number)?;
         if u16_at(&page, 8) == Some(LEAF) {
             return self.walk(&page, depth, visit);
         }
         let step = elements(&page).count().div_ceil(CHILDREN_PER_BRANCH).max(1);
-        for at in elements(&page).step_by(step) {
-            self.sample_below(child_page(&page, at, depth)?, depth + 1, visit)?;
+        for element_offset in elements(&page).step_by(step) {
+            self.sample_below(
+                child_page(&page, element_offset, depth)?,
+                depth + 1,
+                visit,
+            )?;
         }
         Ok(())
     }
@@ -114,17 +123,18 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn count_below(&self, number: u64, depth: u8) -> io::Result<u64> {
-        let offset = number.checked_mul(self.meta.page_size as u64);
+    fn count_below(&self, page_number: u64, depth: u8) -> io::Result<u64> {
+        let offset = page_number.checked_mul(self.meta.page_size as u64);
         let mut header = [0; HEADER];
         self.file
             .read_exact_at(&mut header, offset.ok_or_else(damaged)?)?;
         if u16_at(&header, 8) == Some(LEAF) {
             return Ok(elements(&header).count() as u64);
         }
-        let (branch, mut count) = (self.page(number)?, 0);
-        for at in elements(&branch) {
-            count += self.count_below(child_page(&branch, at, depth)?, depth + 1)?;
+        let (branch, mut count) = (self.page(page_number)?, 0);
+        for element_offset in elements(&branch) {
+            count +=
+                self.count_below(child_page(&branch, element_offset, depth)?, depth + 1)?;
         }
         Ok(count)
     }
@@ -157,12 +167,12 @@ impl<'a> Reader<'a> {
     }
 
     fn walk(&self, page: &[u8], depth: u8, visit: Visit<'_>) -> io::Result<()> {
-        for at in elements(page) {
+        for element_offset in elements(page) {
             if u16_at(page, 8) == Some(BRANCH) {
-                let child = child_page(page, at, depth)?;
+                let child = child_page(page, element_offset, depth)?;
                 self.walk(&self.page(child)?, depth + 1, visit)?;
             } else {
-                let (key, value, _) = pair(page, at).ok_or_else(damaged)?;
+                let (key, value, _) = pair(page, element_offset).ok_or_else(damaged)?;
                 visit(key, value)?;
             }
         }
@@ -345,10 +355,12 @@ impl Writer {
         Ok(())
     }
 
+    /// Completes a new database, and returns its file.
     pub(crate) fn finish(self) -> io::Result<File> {
         self.write_roots(2, |_| Ok(()))
     }
 
+    /// Makes the appended pages the current state of `database`, and syncs the file.
     pub(crate) fn commit(self, database: &Reader<'_>) -> io::Result<()> {
         self.write_roots(database.meta.transaction + 1, File::sync_all)?
             .sync_all()

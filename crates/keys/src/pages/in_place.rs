@@ -107,14 +107,14 @@ pub fn merge_skeleton(database: &File, skeleton: &File) -> io::Result<()> {
     let keys = keys_header(&original)?;
     let mut writer = Writer::append(&original)?;
     for (name, header) in skeleton.buckets()? {
-        let mut newest = Vec::new();
+        let mut newest_key = Vec::new();
         if name == KEYS {
             let edge = original.right_edge(&keys)?;
-            newest.extend(edge[0].last().into_iter().flat_map(|(key, _)| key));
+            newest_key.extend(edge[0].last().into_iter().flat_map(|(key, _)| key));
             writer.resume_bucket(edge);
         }
         skeleton.scan(&header, &mut |key, value| {
-            if key > newest.as_slice() {
+            if key > newest_key.as_slice() {
                 writer.put(key, value)
             } else {
                 Ok(())
