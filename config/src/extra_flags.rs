@@ -383,8 +383,9 @@ mod tests {
             "quota-backend-bytes=1",
             r#"log-rotation-config-json={"maxsize": 20, "maxbackups": 3}"#,
         ];
-        let file =
-            crate::for_package(&serde_json::json!({"etcd": {"extra_flags": flags}}));
+        let file = crate::to_package_format(
+            &serde_json::json!({"etcd": {"extra_flags": flags}}),
+        );
         let given = crate::GivenOptions::parse(
             file.to_string().as_bytes(),
             &crate::load::Origin::Request,

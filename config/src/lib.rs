@@ -54,7 +54,7 @@ pub use options::{
     BackupOptions, EtcdOptions, NodeOptions, Options, SchedulerOptions, ServiceOptions,
 };
 #[cfg(feature = "load")]
-pub use package::for_package;
+pub use package::to_package_format;
 pub use package::{PACKAGE_DCOS_URL, SCHEDULER_CONSTRAINTS};
 pub use placement::PlacementConstraints;
 pub use plugin_labels::PluginLabels;

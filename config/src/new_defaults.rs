@@ -16,7 +16,7 @@ pub struct NewDefault {
     pub option: &'static str,
     /// The default in earlier releases. For a new option, this is the value that reproduces their
     /// behavior.
-    pub earlier: Value,
+    pub previous_default: Value,
     /// The revision of the defaults that introduced this default. Options that were stored with a
     /// lower revision predate it. Each release that adds rows takes the next number: 1 is release
     /// 2.0.0.
@@ -27,17 +27,17 @@ pub struct NewDefault {
 pub const NEW_DEFAULTS: &[NewDefault] = &[
     NewDefault {
         option: "backup.schedule",
-        earlier: Value::Text(String::new()),
+        previous_default: Value::Text(String::new()),
         revision: 1,
     },
     NewDefault {
         option: "etcd.reclaim_history",
-        earlier: Value::Switch(false),
+        previous_default: Value::Switch(false),
         revision: 1,
     },
     NewDefault {
         option: "scheduler.framework_failover_timeout",
-        earlier: Value::Whole(1_209_600),
+        previous_default: Value::Whole(1_209_600),
         revision: 1,
     },
 ];
@@ -51,8 +51,12 @@ mod tests {
     fn a_new_default_differs_from_the_earlier_one_and_touches_no_member() {
         for new in NEW_DEFAULTS {
             let row = find_option(new.option).expect("an option");
-            assert!(row.kind.accepts(&new.earlier), "{new:?}");
-            assert_ne!((row.value)(&Options::default()), new.earlier, "{new:?}");
+            assert!(row.kind.accepts(&new.previous_default), "{new:?}");
+            assert_ne!(
+                (row.value)(&Options::default()),
+                new.previous_default,
+                "{new:?}"
+            );
             assert!(
                 matches!(row.change.class, ChangeClass::Free | ChangeClass::Scheduler),
                 "{new:?}"

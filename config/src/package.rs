@@ -58,7 +58,7 @@ impl OptionRow {
 /// spelling. An invalid option is left unchanged.
 #[cfg(feature = "load")]
 #[must_use]
-pub fn for_package(file: &serde_json::Value) -> serde_json::Value {
+pub fn to_package_format(file: &serde_json::Value) -> serde_json::Value {
     use serde_json::{Value, json};
 
     use crate::GivenOptions;
@@ -112,6 +112,6 @@ mod tests {
             "scheduler": {"masters": "a:1,b:1", "zookeeper": "", "placement_constraint": [["rack", "IS", "a"]]},
             "service": {"log_level": "DEBUG"},
         });
-        assert_eq!(for_package(&file), expected);
+        assert_eq!(to_package_format(&file), expected);
     }
 }

@@ -17,13 +17,14 @@ mod validation {
 
     /// The access control options. Each requires those before it in this list, so setting one to
     /// `false` also counts as explicitly disabling the later ones.
-    const ACCESS_CONTROL: [&str; 3] = [PROTECTIONS[0], PROTECTIONS[1], PROTECTIONS[2]];
+    const ACCESS_CONTROL_OPTIONS: [&str; 3] =
+        [PROTECTIONS[0], PROTECTIONS[1], PROTECTIONS[2]];
 
     fn value_of(option: &str, options: &Options) -> Value {
         find_option(option).map_or(Value::Unset, |row| (row.value)(options))
     }
 
-    fn is_on(option: &str, options: &Options) -> bool {
+    fn is_enabled(option: &str, options: &Options) -> bool {
         !matches!(
             value_of(option, options),
             Value::Unset | Value::Switch(false)
@@ -41,7 +42,7 @@ mod validation {
         ) -> Vec<Refusal> {
             let mut refusals = Vec::new();
             for option in PROTECTIONS {
-                let is_dropped = is_on(option, current) && !is_on(option, new);
+                let is_dropped = is_enabled(option, current) && !is_enabled(option, new);
                 if !is_dropped || self.disables_explicitly(option) {
                     continue;
                 }
@@ -66,10 +67,13 @@ mod validation {
         fn disables_explicitly(&self, option: &str) -> bool {
             let given = self.applied_to(&Options::default());
             let is_explicitly_off = |option: &str| {
-                self.rows().any(|row| row.name == option) && !is_on(option, &given)
+                self.rows().any(|row| row.name == option) && !is_enabled(option, &given)
             };
-            match ACCESS_CONTROL.iter().position(|other| *other == option) {
-                Some(index) => ACCESS_CONTROL[..=index]
+            match ACCESS_CONTROL_OPTIONS
+                .iter()
+                .position(|other| *other == option)
+            {
+                Some(index) => ACCESS_CONTROL_OPTIONS[..=index]
                     .iter()
                     .copied()
                     .any(is_explicitly_off),

@@ -16,7 +16,7 @@ pub const KEEP_OPTIONS: [&str; 5] = [
 
 /// The minimum number of newest backups that are kept in the default store, which is on the
 /// scheduler's own disk.
-const MIN_IN_DEFAULT_STORE: u64 = 3;
+const MIN_BACKUPS_IN_DEFAULT_STORE: u64 = 3;
 
 /// How many backups retention keeps. If all counts are 0, all backups are kept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl BackupOptions {
                     *count = 0;
                 }
             }
-            counts[0] = counts[0].max(MIN_IN_DEFAULT_STORE);
+            counts[0] = counts[0].max(MIN_BACKUPS_IN_DEFAULT_STORE);
         }
         let [last, hourly, daily, weekly, monthly] = counts;
         KeepCounts {

@@ -5,7 +5,7 @@ use etcd_config::load::{Origin, cleared, read_limited};
 use serde_json::{Map, Value, json};
 
 /// Returns the parsed options as JSON, or the error messages.
-fn parsed(document: &[u8]) -> String {
+fn parse_to_text(document: &[u8]) -> String {
     GivenOptions::parse(document, &Origin::Request)
         .map_or_else(|errors| errors.to_string(), |it| it.to_json().to_string())
 }
@@ -24,8 +24,9 @@ fn zookeeper_urls() {
         ),
     ] {
         for option in ["masters", "zookeeper"] {
-            let found =
-                parsed(json!({"scheduler": {option: given}}).to_string().as_bytes());
+            let found = parse_to_text(
+                json!({"scheduler": {option: given}}).to_string().as_bytes(),
+            );
             assert!(
                 found.contains(expected) && !found.contains("hunter2"),
                 "{given}: {found}"
@@ -38,13 +39,13 @@ fn zookeeper_urls() {
 fn oversized_documents_get_one_error() {
     let endless = read_limited(std::io::repeat(b' ')).unwrap();
     assert_eq!(
-        parsed(&endless),
+        parse_to_text(&endless),
         "cannot read the request: options may have at most 1 MB"
     );
     let keys: Map<String, Value> =
         (0..20_000).map(|n| (format!("key{n}"), json!(1))).collect();
     assert_eq!(
-        parsed(json!({"node": keys}).to_string().as_bytes()),
+        parse_to_text(json!({"node": keys}).to_string().as_bytes()),
         "cannot read the request: options may have at most 300 keys"
     );
 }

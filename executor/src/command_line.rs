@@ -75,11 +75,11 @@ pub fn run() -> ExitCode {
             print_error(&run_etcd::become_etcd(parent_pid, binary, arguments));
             return ExitCode::from(71);
         }
-        Some(Mode::RunMember { spec }) => on_main_thread(run_member(spec)),
+        Some(Mode::RunMember { spec }) => run_on_main_thread(run_member(spec)),
         Some(Mode::TryOptions { spec, request }) => {
-            on_main_thread(try_options(spec, request))
+            run_on_main_thread(try_options(spec, request))
         }
-        None => on_main_thread(mesos_task::run()),
+        None => run_on_main_thread(mesos_task::run()),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -100,7 +100,9 @@ fn print_error(message: &str) {
 ///
 /// etcd gets SIGKILL when the thread that started it exits, so it must be started from the main
 /// thread, which exits last. One thread is enough for an executor.
-fn on_main_thread(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+fn run_on_main_thread(
+    work: impl Future<Output = anyhow::Result<()>>,
+) -> anyhow::Result<()> {
     tracing_subscriber::fmt()
         .with_writer(std::io::stderr)
         .with_ansi(false)

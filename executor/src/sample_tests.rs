@@ -12,7 +12,7 @@ use crate::volume::{self, kept_data};
 const FIRST_CLUSTER: &str = "b4040983e7d65ab2";
 const RESTORED_CLUSTER: &str = "8b29e224b0a0df5c";
 
-fn sample(name: &str) -> PathBuf {
+fn sample_path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../scheduler/tests/samples/1.7.0")
         .join(name)
@@ -20,7 +20,7 @@ fn sample(name: &str) -> PathBuf {
 
 #[test]
 fn the_guard_file_names_the_owner_of_the_data() {
-    let file = sample("executor/guard.json");
+    let file = sample_path("executor/guard.json");
     let guard = volume::read_guard(file.parent().unwrap()).unwrap().unwrap();
     assert_eq!(guard.identity.cluster_id.to_string(), RESTORED_CLUSTER);
     assert_eq!(guard.identity.member_id.to_string(), "ae49a49a1ac8a214");
@@ -30,10 +30,10 @@ fn the_guard_file_names_the_owner_of_the_data() {
 
 #[test]
 fn the_marker_keeps_the_replaced_data() {
-    let file = sample("executor/kept.json");
+    let file = sample_path("executor/kept.json");
     let aside = file.parent().unwrap();
-    assert!(kept_data::is_kept(aside));
-    let kept = kept_data::read(aside).unwrap().unwrap();
+    assert!(kept_data::has_marker(aside));
+    let kept = kept_data::read_marker(aside).unwrap().unwrap();
     assert_eq!(kept.owner.cluster_id.to_string(), FIRST_CLUSTER);
     assert_eq!(kept.owner.member_id.to_string(), "c57f9b0e06fe58ba");
     assert_eq!((kept.log_end.term, kept.log_end.index), (3, 46));
@@ -42,7 +42,7 @@ fn the_marker_keeps_the_replaced_data() {
 
 #[test]
 fn the_launch_spec_of_a_restored_member() {
-    let text = fs::read(sample("executor/launch-spec.json")).unwrap();
+    let text = fs::read(sample_path("executor/launch-spec.json")).unwrap();
     let spec = read_spec(&text, "etcd-0-node").unwrap();
     assert_eq!(spec.identity.cluster_id.to_string(), RESTORED_CLUSTER);
     assert_eq!((spec.start, spec.tls), (ClusterStart::New, TlsStage::On));
@@ -55,7 +55,7 @@ fn the_launch_spec_of_a_restored_member() {
 
 #[test]
 fn the_report_of_a_stopped_member() {
-    let text = fs::read(sample("executor/report.json")).unwrap();
+    let text = fs::read(sample_path("executor/report.json")).unwrap();
     let report: Report = serde_json::from_slice(&text).unwrap();
     assert_eq!(
         (report.pod, report.generation),
@@ -67,11 +67,11 @@ fn the_report_of_a_stopped_member() {
 
 #[test]
 fn the_guard_file_and_the_marker_of_2_0_0_open() {
-    let directory = sample("../2.0.0/executor");
+    let directory = sample_path("../2.0.0/executor");
     let guard = volume::read_guard(&directory).unwrap().unwrap();
     assert_eq!(guard.identity.cluster_id.to_string(), "a28b98e4363112c9");
     assert_eq!((guard.wal_seen, guard.members), (true, Some(4)));
-    let kept = kept_data::read(&directory).unwrap().unwrap();
+    let kept = kept_data::read_marker(&directory).unwrap().unwrap();
     assert_eq!(kept.owner.cluster_id.to_string(), "77f8de9a41df50af");
     assert_eq!((kept.log_end.term, kept.log_end.index), (3, 59));
 }

@@ -124,7 +124,7 @@ pub(crate) fn set_aside(
         }
     };
     if let Some(kept) = kept {
-        kept_data::mark(&aside, &kept)?;
+        kept_data::write_marker(&aside, &kept)?;
     }
     for name in [INITIALIZED_MARKER, MEMBER_DIRECTORY] {
         rename_if_there(&data.join(name), &aside.join(name))?;
@@ -284,7 +284,7 @@ pub(crate) fn make_room(
 ) -> io::Result<()> {
     for aside in directories_set_aside(data)? {
         let free = free_space(data, limit, copies)?;
-        if !kept_data::is_kept(&aside) && free < size_of(&aside)?.max(needed) {
+        if !kept_data::has_marker(&aside) && free < size_of(&aside)?.max(needed) {
             tracing::warn!(aside = %aside.display(), free, "deleting data that was set aside: the volume has no space for a second copy");
             delete_set_aside(&aside)?;
         }

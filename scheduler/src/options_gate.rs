@@ -5,7 +5,7 @@
 //! [`Proposal`]. [`validate`] applies each rule to the proposal, and returns all refusals or a
 //! [`TargetPermit`]. The state store accepts a target only with a permit, so no code path can
 //! bypass a rule. The gate does no I/O: files, binaries and stores are tested beforehand, and the
-//! results are among its [`Facts`].
+//! results are among its [`ValidationContext`].
 //!
 //! In the table, "yes" means that the rule refuses that kind of proposal, and an empty cell means
 //! that the rule is skipped.
@@ -52,7 +52,7 @@ use etcd_config::{Change, GivenOptions, KEEP_OPTIONS, Options, Refusal, Warning}
 use etcd_planner::{PersistedState, Target};
 
 pub(crate) use configuration::{
-    Configuration, EtcdChoice, SCALE_IN_PERMISSION, is_service_option,
+    ALLOW_SCALE_IN_OPTION, Configuration, EtcdChoice, is_service_option,
 };
 pub(crate) use etcd::Binaries;
 
@@ -161,7 +161,7 @@ impl Rule {
         }
     }
 
-    fn refuses(self, kind: ProposalKind, context: &Facts<'_>) -> bool {
+    fn refuses(self, kind: ProposalKind, context: &ValidationContext<'_>) -> bool {
         let is_lenient = self == Rule::Bypass
             && (context.platform == Platform::LocalDcos || !context.state.has_begun());
         self.enforcement(kind) == Enforcement::Refuse && !is_lenient
@@ -175,7 +175,7 @@ impl Rule {
         self,
         current: Option<&Configuration>,
         proposal: &Proposal,
-        context: &Facts<'_>,
+        context: &ValidationContext<'_>,
     ) -> Vec<Refusal> {
         let (proposed, findings) = (&proposal.requested, context.findings);
         match (self, current) {
@@ -204,7 +204,7 @@ impl Rule {
             (Rule::Quota, Some(current)) => Vec::from_iter(transitions::validate_quota(
                 &current.options,
                 proposed,
-                context.largest_database,
+                context.largest_database_bytes,
             )),
             (Rule::StateLocation, Some(current)) => Vec::from_iter(
                 state_location::validate(&current.options, proposed, context)
@@ -228,7 +228,7 @@ pub(crate) struct Proposal {
     /// names but that only a scheduler start can apply.
     pub(crate) requested: Options,
     /// The options that the operator has set explicitly in this change.
-    pub(crate) named: GivenOptions,
+    pub(crate) explicitly_set: GivenOptions,
     /// The last options that all members ran. Set only if this proposal may be the rollback of a
     /// running or failed update.
     pub(crate) before_update: Option<Options>,
@@ -245,7 +245,7 @@ impl Proposal {
             kind,
             requested: options.clone(),
             options,
-            named: given.clone(),
+            explicitly_set: given.clone(),
             given,
             before_update: None,
             ineffective_etcd_option: None,
@@ -293,11 +293,11 @@ pub(crate) enum Platform {
 
 /// What the gate knows about the service.
 #[derive(Clone, Copy)]
-pub(crate) struct Facts<'a> {
+pub(crate) struct ValidationContext<'a> {
     pub(crate) platform: Platform,
     pub(crate) state: &'a PersistedState,
     /// The size of the largest database that has been seen, in bytes.
-    pub(crate) largest_database: u64,
+    pub(crate) largest_database_bytes: u64,
     pub(crate) findings: &'a InspectionFindings,
 }
 
@@ -312,7 +312,7 @@ pub(crate) struct InspectionFindings {
     /// Whether the proposed `backup.credentials` were read, and have no encryption key.
     pub(crate) lacks_backup_key: bool,
     /// Whether the current `backup.credentials` were read, and have no encryption key.
-    pub(crate) lacked_backup_key: bool,
+    pub(crate) current_lacks_backup_key: bool,
 }
 
 impl From<Binaries> for InspectionFindings {
@@ -325,7 +325,7 @@ impl From<Binaries> for InspectionFindings {
             lost_backup_key: None,
             unusable_store: None,
             lacks_backup_key: false,
-            lacked_backup_key: false,
+            current_lacks_backup_key: false,
         }
     }
 }
@@ -359,7 +359,7 @@ pub(crate) struct TargetPermit {
     configuration: Configuration,
     target: Target,
     changes: Vec<Change>,
-    tolerated: Vec<Warning>,
+    tolerated_violations: Vec<Warning>,
     advice: Vec<Warning>,
 }
 
@@ -378,13 +378,13 @@ impl TargetPermit {
 
     /// Returns the violations of the rules that only warn for this kind of proposal.
     pub(crate) fn tolerated(&self) -> &[Warning] {
-        &self.tolerated
+        &self.tolerated_violations
     }
 
     /// Returns all warnings for the operator: the tolerated rule violations, and advice about the
     /// new options.
     pub(crate) fn warnings(&self) -> impl Iterator<Item = &Warning> {
-        self.tolerated.iter().chain(&self.advice)
+        self.tolerated_violations.iter().chain(&self.advice)
     }
 }
 
@@ -393,7 +393,7 @@ impl TargetPermit {
 pub(crate) fn validate(
     current: Option<&Configuration>,
     proposal: &Proposal,
-    context: &Facts<'_>,
+    context: &ValidationContext<'_>,
 ) -> Result<TargetPermit, OptionRefusals> {
     let mut refusals: Vec<(Rule, Refusal)> = Vec::new();
     let mut tolerated = Vec::new();
@@ -440,13 +440,13 @@ pub(crate) fn validate(
     };
     let mut changes = proposal.changes(current);
     changes.extend(
-        current.and_then(|current| exposure::consent(current, proposal, context)),
+        current.and_then(|current| exposure::consent_change(current, proposal, context)),
     );
     Ok(TargetPermit {
         configuration,
         target,
         changes,
-        tolerated,
+        tolerated_violations: tolerated,
         advice: advice(current, proposal, context),
     })
 }
@@ -454,16 +454,16 @@ pub(crate) fn validate(
 /// Returns the permit with which the scheduler runs when the options of its start were refused. It
 /// keeps the service's current options and binaries, and takes only the options of the scheduler
 /// process from `start_options`.
-pub(crate) fn keep_current(
+pub(crate) fn permit_for_current_options(
     current: &Configuration,
     stored: &Target,
     start_options: &Options,
 ) -> TargetPermit {
-    let current = current.in_process_of(start_options);
+    let current = current.with_process_options_of(start_options);
     let configuration = Configuration {
         etcd_steps: current.etcd_steps,
         etcd_choice: current.etcd_choice,
-        ..Configuration::new(&current.options, &current.given, current.programs)
+        ..Configuration::new(&current.options, &current.given, current.final_binaries)
     };
     let target = Target {
         missing_protections: stored.missing_protections.clone(),
@@ -473,7 +473,7 @@ pub(crate) fn keep_current(
         configuration,
         target,
         changes: Vec::new(),
-        tolerated: Vec::new(),
+        tolerated_violations: Vec::new(),
         advice: Vec::new(),
     }
 }
@@ -481,7 +481,7 @@ pub(crate) fn keep_current(
 fn advice(
     current: Option<&Configuration>,
     proposal: &Proposal,
-    context: &Facts<'_>,
+    context: &ValidationContext<'_>,
 ) -> Vec<Warning> {
     let (_, mut warnings) = proposal.options.check();
     if let EtcdChoice::IgnoredVersion(version) = &context.findings.binaries.etcd_choice {

@@ -13,12 +13,12 @@ use etcd_tests::{Service, programs};
 use rustix::process::Pid;
 
 use crate::Build;
-use crate::data::Values;
+use crate::data::FillValueKind;
 use crate::footprint::{resident, resident_at_most};
 use crate::gaps::at_rest;
 use crate::measurement::{Measurement, Unit, milliseconds, seconds};
 use crate::replacement::{LARGE_VOLUME_MB, start_large};
-use crate::scheduler::spent_during;
+use crate::scheduler::measure_scheduler_cpu;
 
 /// One round differs from the next by a fifth.
 const ROUNDS: usize = 5;
@@ -30,7 +30,7 @@ const PEAK_MEMORY_MB: f64 = 19.0;
 /// A service with 1 GB, at rest, and the client URLs of its leader and of a follower.
 pub(crate) async fn large_service(
     build: &Build,
-    values: Values,
+    values: FillValueKind,
 ) -> Result<(Service, String, String)> {
     let host = || Host::new().root_disk(2 * LARGE_VOLUME_MB);
     let hosts = [host(), host(), host()];
@@ -51,7 +51,7 @@ pub(crate) async fn large_service(
 pub(crate) async fn wait_until_idle(service: &Service) -> Result<()> {
     const WINDOW: Duration = Duration::from_secs(35);
     for _ in 0..15 {
-        if spent_during(service, WINDOW).await?.cpu < WINDOW / 20 {
+        if measure_scheduler_cpu(service, WINDOW).await?.cpu < WINDOW / 20 {
             return Ok(());
         }
     }
@@ -66,7 +66,8 @@ pub(crate) fn reset_peak(pid: Pid) -> Result<f64> {
 }
 
 pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
-    let (mut service, leader, follower) = large_service(build, Values::Json).await?;
+    let (mut service, leader, follower) =
+        large_service(build, FillValueKind::Json).await?;
     let operator = service.command_line()?;
 
     let pid = service.scheduler_pid().context("no scheduler runs")?;
@@ -101,7 +102,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
 
     let encrypted = encrypted_backups(&mut service, &follower, &file).await?;
     let against_etcdctl = |figure: &str, times: &[Duration]| {
-        Measurement::times(figure, times)
+        Measurement::from_durations(figure, times)
             .with_baseline("`etcdctl snapshot save`", seconds(&by_hand))
             .with_goal_near(1.1)
     };
@@ -148,7 +149,7 @@ async fn encrypted_backups(
         times.push(started.elapsed());
         ensure!(said.contains(".age"), "not encrypted: {said}");
     }
-    Ok(Measurement::times("Encrypted backup", &times)
+    Ok(Measurement::from_durations("Encrypted backup", &times)
         .with_baseline("`etcdctl snapshot save`", seconds(&by_hand))
         .with_goal_near(1.2))
 }

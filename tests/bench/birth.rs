@@ -94,7 +94,7 @@ pub(crate) async fn rows(builds: &[Build]) -> Result<Vec<Measurement>> {
     let mut rows = Vec::new();
     for ours in ours {
         for bare in bare {
-            let start = Measurement::times(
+            let start = Measurement::from_durations(
                 "From the scheduler's start to three healthy voters",
                 &ours.durations(),
             );

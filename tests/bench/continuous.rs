@@ -16,7 +16,7 @@ use tokio::time::{interval, sleep};
 
 use crate::Build;
 use crate::backups::{large_service, p99};
-use crate::data::Values;
+use crate::data::FillValueKind;
 use crate::footprint::{resident, resident_at_most};
 use crate::measurement::{Measurement, Unit, milliseconds, seconds};
 
@@ -32,7 +32,7 @@ const WRITERS: usize = 200;
 const SEGMENTS_PER_WEEK: u64 = 60_000;
 
 pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
-    let (mut service, leader, _) = large_service(build, Values::Json).await?;
+    let (mut service, leader, _) = large_service(build, FillValueKind::Json).await?;
     let client = Client::connect([leader], None).await?.kv_client();
     let store = service.root().join("store");
     fs::create_dir(&store)?;
@@ -99,8 +99,11 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     let [start, list] = [0, 1].map(|it| after[it].saturating_sub(before[it]));
 
     let added_time_row = |what: &str, time: Duration| {
-        Measurement::times(format!("Time that 60,000 segments add to {what}"), &[time])
-            .with_goal("at most 1 s", time <= Duration::from_secs(1))
+        Measurement::from_durations(
+            format!("Time that 60,000 segments add to {what}"),
+            &[time],
+        )
+        .with_goal("at most 1 s", time <= Duration::from_secs(1))
     };
     Ok(vec![
         Measurement::new(
@@ -119,7 +122,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
             [memory],
         )
         .with_goal_near(35.0),
-        Measurement::times(
+        Measurement::from_durations(
             "A recovery point from one million changes, built and read",
             &[build_time],
         )

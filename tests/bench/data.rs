@@ -12,27 +12,28 @@ const WRITERS: u64 = 32;
 const RETRIES: u32 = 10;
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Values {
+pub(crate) enum FillValueKind {
     Json,
     /// Random bytes, which are as incompressible as encrypted values.
     Random,
 }
 
-impl Values {
-    pub(crate) const ALL: [Values; 2] = [Values::Json, Values::Random];
+impl FillValueKind {
+    pub(crate) const ALL: [FillValueKind; 2] =
+        [FillValueKind::Json, FillValueKind::Random];
 
     /// Returns the name of this kind of values in the benchmark tables.
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Values::Json => "JSON",
-            Values::Random => "random values",
+            FillValueKind::Json => "JSON",
+            FillValueKind::Random => "random values",
         }
     }
 
     fn samples(self) -> Result<Vec<Vec<u8>>> {
         let mut samples: Vec<_> =
             json_values()?.into_iter().map(String::into_bytes).collect();
-        if matches!(self, Values::Random) {
+        if matches!(self, FillValueKind::Random) {
             samples.iter_mut().for_each(|sample| fastrand::fill(sample));
         }
         Ok(samples)
@@ -69,7 +70,11 @@ pub(crate) fn size_override_mb() -> Option<u64> {
 
 /// Fills the database with `megabytes` of values, enough that a new learner receives a snapshot
 /// instead of the Raft log.
-pub(crate) async fn fill(urls: &[String], values: Values, megabytes: u64) -> Result<()> {
+pub(crate) async fn fill(
+    urls: &[String],
+    values: FillValueKind,
+    megabytes: u64,
+) -> Result<()> {
     let megabytes = size_override_mb().unwrap_or(megabytes);
     let started = Instant::now();
     let mut writers = JoinSet::new();

@@ -12,14 +12,14 @@ use etcd_tests::service::is_healthy;
 use etcd_tests::witness::client_urls;
 
 use crate::Build;
-use crate::data::{Values, fill};
+use crate::data::{FillValueKind, fill};
 use crate::footprint::resident_at_most;
 use crate::measurement::{Measurement, Unit};
 use crate::replacement::LARGE_VOLUME_MB;
 
 /// The default store keeps three backups.
 const BACKUPS: usize = 3;
-const MEGABYTES_EACH: u64 = 340;
+const MEGABYTES_PER_BACKUP: u64 = 340;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
@@ -35,8 +35,8 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     let host = service.move_scheduler_to_agent().await?;
     fill(
         &client_urls(&service.status().await?),
-        Values::Random,
-        MEGABYTES_EACH,
+        FillValueKind::Random,
+        MEGABYTES_PER_BACKUP,
     )
     .await?;
     for _ in 0..BACKUPS {
@@ -82,7 +82,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     let memory = resident_at_most(service.scheduler_pid().context("no scheduler runs")?)?;
     let shipped_memory = Options::default().scheduler.mem.0 as f64;
     Ok(vec![
-        Measurement::times(
+        Measurement::from_durations(
             format!("From the start until {} MB are fetched", bytes / 1_000_000),
             &[elapsed],
         ),

@@ -63,7 +63,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
         schedulers.swap(0, 1);
     }
     let is_quick = times.iter().all(|time| *time <= Duration::from_secs(2));
-    let handover = Measurement::times(
+    let handover = Measurement::from_durations(
         "Clean stop of the active scheduler, until the standby is subscribed",
         &times,
     );

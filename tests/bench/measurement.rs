@@ -106,7 +106,7 @@ impl Measurement {
         }
     }
 
-    pub(crate) fn times(figure: impl Into<String>, times: &[Duration]) -> Self {
+    pub(crate) fn from_durations(figure: impl Into<String>, times: &[Duration]) -> Self {
         Measurement::new(figure, Unit::Seconds, seconds(times))
     }
 

@@ -9,14 +9,14 @@ use etcd_tests::Service;
 use crate::Build;
 use crate::backups::{large_service, save_by_hand};
 use crate::by_hand::{ByHand, Source};
-use crate::data::Values;
+use crate::data::FillValueKind;
 use crate::measurement::Measurement;
 use crate::pairs::{self, Pairs};
 use crate::replacement::LARGE_QUOTA_MB;
 
 pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     let mut rows = Vec::new();
-    for values in Values::ALL {
+    for values in FillValueKind::ALL {
         let (mut service, _, follower) = large_service(build, values).await?;
         // Disable backup verification, which would still be running during the next measurement.
         service
@@ -31,7 +31,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
 async fn measure(
     service: &mut Service,
     follower: &str,
-    values: Values,
+    values: FillValueKind,
 ) -> Result<[Measurement; 2]> {
     let (mut until_serving, mut totals) = (Pairs::default(), Vec::new());
     for _ in 0..pairs::LONG_OPERATION_RUNS {
@@ -47,7 +47,7 @@ async fn measure(
                 "by hand",
             )
             .with_goal_near(2.1),
-        Measurement::times(
+        Measurement::from_durations(
             format!("Migration with the comparison and a safety backup, {values}"),
             &totals,
         ),

@@ -93,7 +93,7 @@ impl StandInMaster {
         let router = Router::new()
             .route("/api/v1/scheduler", post(handle_call))
             .fallback(redirect("/api/v1"))
-            .with_state(Routes {
+            .with_state(HandlerState {
                 events: events.clone(),
                 calls: call_sender,
                 to_real_master: redirect("/api/v1/scheduler"),
@@ -159,18 +159,18 @@ impl StandInMaster {
 }
 
 #[derive(Clone)]
-struct Routes {
+struct HandlerState {
     events: broadcast::Sender<Bytes>,
     calls: mpsc::UnboundedSender<Call>,
     to_real_master: Redirect,
 }
 
 async fn handle_call(
-    State(Routes {
+    State(HandlerState {
         events,
         calls,
         to_real_master,
-    }): State<Routes>,
+    }): State<HandlerState>,
     body: Bytes,
 ) -> Result<Response, StatusCode> {
     let call = Call::decode(body).map_err(|_| StatusCode::BAD_REQUEST)?;

@@ -34,7 +34,7 @@ impl Pairs {
         figure: impl Into<String>,
         baseline: &str,
     ) -> Measurement {
-        Measurement::times(figure, &self.ours)
+        Measurement::from_durations(figure, &self.ours)
             .with_baseline(baseline, seconds(&self.by_hand))
     }
 

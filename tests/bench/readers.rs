@@ -37,8 +37,8 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
         previous_release::shipped_binaries_of(previous_release::RELEASE_1_7_0)?;
     let (mut current_polls, mut previous_polls) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
-        current_polls.push(round(&build.directory).await?);
-        previous_polls.push(round(&previous).await?);
+        current_polls.push(measure_round(&build.directory).await?);
+        previous_polls.push(measure_round(&previous).await?);
     }
     let rate =
         |polls: &PollCounts| f64::from(polls.answers) / POLL_DURATION.as_secs_f64();
@@ -63,7 +63,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     ])
 }
 
-async fn round(binaries: &Path) -> Result<PollCounts> {
+async fn measure_round(binaries: &Path) -> Result<PollCounts> {
     let mut service = Service::on_agents(3).await?;
     service.use_programs_in(binaries);
     service.start_scheduler(None)?;

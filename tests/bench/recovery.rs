@@ -16,7 +16,7 @@ use rustix::process::Signal;
 
 use crate::backups::{reset_peak, save_by_hand, wait_until_idle};
 use crate::by_hand::{ByHand, Source};
-use crate::data::{Values, fill};
+use crate::data::{FillValueKind, fill};
 use crate::footprint::resident_at_most;
 use crate::measurement::{Measurement, Unit, seconds};
 use crate::pairs::{self, Pairs};
@@ -36,7 +36,7 @@ const REFERENCE_ADDED_MEMORY_MB: f64 = 25.6;
 /// How long the cluster stays down before the restore begins. This lets the scheduler notice the
 /// loss, and is less than an operator would need to decide.
 const DOWNTIME_BEFORE_RESTORE: Duration = Duration::from_secs(15);
-const RETRY_AFTER: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) async fn rows(build: &Build, rounds: usize) -> Result<Vec<Measurement>> {
     let check = Command::new(programs::own_program("etcd-local")?)
@@ -49,7 +49,7 @@ pub(crate) async fn rows(build: &Build, rounds: usize) -> Result<Vec<Measurement
             eprintln!("the shipped limits are not measured: {}", why.trim());
             continue;
         }
-        for values in Values::ALL {
+        for values in FillValueKind::ALL {
             let measured = Box::pin(measure(build, isolation, values, rounds)).await?;
             // Print the results at once, because the next case takes minutes and may fail.
             measured.iter().for_each(|row| eprintln!("{}", row.row()));
@@ -62,7 +62,7 @@ pub(crate) async fn rows(build: &Build, rounds: usize) -> Result<Vec<Measurement
 async fn measure(
     build: &Build,
     isolation: Isolation,
-    values: Values,
+    values: FillValueKind,
     rounds: usize,
 ) -> Result<Vec<Measurement>> {
     let hosts = vec![Host::new().root_disk(2 * LARGE_VOLUME_MB); MEMBERS];
@@ -283,13 +283,13 @@ async fn time_until_first_write(urls: Vec<String>, started: Instant) -> Result<D
         .cycle()
         .take_while(|_| started.elapsed() < service::PATIENCE)
     {
-        let options = ConnectOptions::new().with_timeout(3 * RETRY_AFTER);
+        let options = ConnectOptions::new().with_timeout(3 * RETRY_INTERVAL);
         if let Ok(mut client) = Client::connect([url], Some(options)).await
             && client.put("back", "yes", None).await.is_ok()
         {
             return Ok(started.elapsed());
         }
-        tokio::time::sleep(RETRY_AFTER).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
     bail!("no write was acknowledged")
 }

@@ -24,7 +24,7 @@ use crate::backups::wait_until_idle;
 use crate::bare_etcd::SMALL_QUOTA_MB;
 use crate::birth::LOOK_AGAIN;
 use crate::by_hand::{self, ByHand, Replaced};
-use crate::data::{Values, fill, trim_log, write_slowly};
+use crate::data::{FillValueKind, fill, trim_log, write_slowly};
 use crate::gaps::{REST, post};
 use crate::measurement::{Measurement, seconds};
 use crate::median;
@@ -97,8 +97,8 @@ pub(crate) async fn large(way: Way) -> Result<Vec<Measurement>> {
     let mut service = Service::on(ClusterOptions::of(hosts)).await?;
     let (mut ours, mut by_hand) = (Vec::new(), Vec::new());
     let mut bare = ByHand::founded(&service, LARGE_QUOTA_MB).await?;
-    fill(&bare.urls(), Values::Json, LARGE_MB).await?;
-    start_large(&mut service, Values::Json).await?;
+    fill(&bare.urls(), FillValueKind::Json, LARGE_MB).await?;
+    start_large(&mut service, FillValueKind::Json).await?;
     wait_until_idle(&service).await?;
     for _ in 0..ROUNDS {
         // What the other side has written would be flushed during this run.
@@ -113,7 +113,10 @@ pub(crate) async fn large(way: Way) -> Result<Vec<Measurement>> {
 }
 
 /// Starts a service, and gives it a database of 1 GB.
-pub(crate) async fn start_large(service: &mut Service, values: Values) -> Result<()> {
+pub(crate) async fn start_large(
+    service: &mut Service,
+    values: FillValueKind,
+) -> Result<()> {
     service.set_option("etcd", "quota", json!(LARGE_QUOTA_MB));
     service.set_option("node", "disk", json!(LARGE_VOLUME_MB));
     service.set_option("node", "mem", json!(2048));
@@ -151,10 +154,13 @@ fn rows_of(
         let (ours, by_hand) = (times(ours), times(by_hand));
         let [our_median, median_by_hand] =
             [&ours, &by_hand].map(|all| median(all.iter().copied()));
-        Measurement::times(format!("{what}, until the new member {until}"), &ours)
-            .with_baseline("by hand", seconds(&by_hand))
-            .with_means()
-            .with_goal(text, our_median <= allowed(median_by_hand))
+        Measurement::from_durations(
+            format!("{what}, until the new member {until}"),
+            &ours,
+        )
+        .with_baseline("by hand", seconds(&by_hand))
+        .with_means()
+        .with_goal(text, our_median <= allowed(median_by_hand))
     };
     vec![
         compared("votes", |replaced| replaced.votes),

@@ -29,7 +29,7 @@ struct Entry {
     measurement: Measurement,
 }
 
-fn in_repository(path: &str) -> PathBuf {
+fn repository_path(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
 }
 
@@ -49,17 +49,17 @@ pub(crate) fn publish(group: &str, measurements: Vec<Measurement>) -> Result<()>
     for entry in &entries {
         lines += &(serde_json::to_string(entry)? + "\n");
     }
-    fs::write(in_repository(SAMPLES_FILE), lines)?;
+    fs::write(repository_path(SAMPLES_FILE), lines)?;
 
     let entries = read_samples()?;
-    for path in DOCUMENTS.map(in_repository) {
+    for path in DOCUMENTS.map(repository_path) {
         fs::write(&path, with_tables(&fs::read_to_string(&path)?, &entries))?;
     }
     Ok(())
 }
 
 fn read_samples() -> Result<Vec<Entry>> {
-    let text = fs::read_to_string(in_repository(SAMPLES_FILE)).context(SAMPLES_FILE)?;
+    let text = fs::read_to_string(repository_path(SAMPLES_FILE)).context(SAMPLES_FILE)?;
     let entries = text.lines().map(serde_json::from_str);
     entries.collect::<Result<_, _>>().context(SAMPLES_FILE)
 }
@@ -117,7 +117,7 @@ mod tests {
     fn the_documents_show_the_samples() {
         let entries = read_samples().unwrap();
         for path in DOCUMENTS {
-            let document = fs::read_to_string(in_repository(path)).unwrap();
+            let document = fs::read_to_string(repository_path(path)).unwrap();
             assert!(document.contains("<!-- benchmarks: "), "{path}");
             assert!(
                 with_tables(&document, &entries) == document,

@@ -16,19 +16,19 @@ use tokio::task::block_in_place;
 use crate::Build;
 use crate::backups::{large_service, save_by_hand};
 use crate::by_hand::{ByHand, Source};
-use crate::data::Values;
+use crate::data::FillValueKind;
 use crate::measurement::Measurement;
 use crate::pairs::Pairs;
 use crate::replacement::LARGE_QUOTA_MB;
 use crate::writer::Writer;
 
-const WRITES_BEFORE_AND_AFTER: Duration = Duration::from_secs(2);
+const WRITE_TIME_AROUND_RESTORE: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PHASES: [&str; 4] = ["transfer", "`etcdutl`", "switch", "safety backup"];
 
 pub(crate) async fn rows(build: &Build, rounds: usize) -> Result<Vec<Measurement>> {
     let mut rows = Vec::new();
-    for values in Values::ALL {
+    for values in FillValueKind::ALL {
         let (service, _, follower) = large_service(build, values).await?;
         // Disable backup verification, which would still be running during the next measurement.
         service
@@ -46,7 +46,7 @@ pub(crate) async fn rows(build: &Build, rounds: usize) -> Result<Vec<Measurement
 async fn measure(
     service: &Service,
     follower: &str,
-    values: Values,
+    values: FillValueKind,
     rounds: usize,
 ) -> Result<Vec<Measurement>> {
     let operator = service.command_line()?;
@@ -137,7 +137,7 @@ async fn measure(
             .with_goal_near(4.0),
     ];
     for (name, times) in PHASES.iter().zip(&phases) {
-        rows.push(Measurement::times(
+        rows.push(Measurement::from_durations(
             format!("Their {name} phase, {values}"),
             times,
         ));
@@ -170,11 +170,11 @@ async fn run_during_writes(
     rustix::fs::sync();
     let counter = tokio::spawn(count_until_refused(leader, counter_key(round)));
     let writer = Writer::start(urls, 0);
-    tokio::time::sleep(WRITES_BEFORE_AND_AFTER).await;
+    tokio::time::sleep(WRITE_TIME_AROUND_RESTORE).await;
     let began = Instant::now();
     restore.await?;
     let total = began.elapsed();
-    tokio::time::sleep(WRITES_BEFORE_AND_AFTER).await;
+    tokio::time::sleep(WRITE_TIME_AROUND_RESTORE).await;
     let written = writer.finish_with_details().await?;
     let served_at = written.cluster_changed_at;
     Ok(RestoreRun {

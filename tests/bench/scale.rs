@@ -5,7 +5,7 @@ use etcd_tests::Service;
 use serde_json::json;
 
 use crate::measurement::{Measurement, Unit};
-use crate::scheduler::{IDLE_MEASUREMENT_TIME, SETTLE_TIME, spent_during};
+use crate::scheduler::{IDLE_MEASUREMENT_TIME, SETTLE_TIME, measure_scheduler_cpu};
 use crate::{Build, footprint, offers};
 
 pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
@@ -28,7 +28,7 @@ async fn at_rest(
     service.start_scheduler(None)?;
     service.wait_until_healthy().await?;
     tokio::time::sleep(SETTLE_TIME).await;
-    let spent = spent_during(&service, IDLE_MEASUREMENT_TIME).await?;
+    let spent = measure_scheduler_cpu(&service, IDLE_MEASUREMENT_TIME).await?;
     let percent = 100.0 * spent.cpu.div_duration_f64(spent.time);
     let memory =
         footprint::resident(service.scheduler_pid().context("no scheduler runs")?)?;

@@ -19,14 +19,14 @@ pub(crate) const IDLE_MEASUREMENT_TIME: Duration = Duration::from_secs(60);
 const STARTS: usize = 7;
 
 /// The delay that is added to each commit of the state store, to simulate a slow disk.
-const SLOW_COMMIT: Duration = Duration::from_millis(50);
+const SLOW_COMMIT_DELAY: Duration = Duration::from_millis(50);
 
 pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
     let mut service = Service::on_agents(3).await?;
     service.use_programs_in(&build.directory);
     let (bootstrap, _) = birth::birth(&mut service).await?;
     tokio::time::sleep(SETTLE_TIME).await;
-    let at_rest = spent_during(&service, IDLE_MEASUREMENT_TIME).await?;
+    let at_rest = measure_scheduler_cpu(&service, IDLE_MEASUREMENT_TIME).await?;
     let share = 100.0 * at_rest.cpu.div_duration_f64(at_rest.time);
     let time_to_first_response = time_to_first_response(&mut service).await?;
     drop(service);
@@ -62,7 +62,10 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
 }
 
 /// Sleeps for `time`, and returns the elapsed time and the CPU time of the scheduler process alone.
-pub(crate) async fn spent_during(service: &Service, time: Duration) -> Result<TimeSpent> {
+pub(crate) async fn measure_scheduler_cpu(
+    service: &Service,
+    time: Duration,
+) -> Result<TimeSpent> {
     let pid = service.scheduler_pid().context("no scheduler runs")?;
     let (before, started) = (cpu_ticks(pid)?, Instant::now());
     tokio::time::sleep(time).await;
@@ -112,7 +115,7 @@ async fn bootstrap_on_slow_disk(build: &Build) -> Result<TimeSpent> {
     let mut service = Service::on_agents(3).await?;
     service.use_programs_in(&build.directory);
     let delay = service.root().join("delay");
-    fs::write(&delay, SLOW_COMMIT.as_millis().to_string())?;
+    fs::write(&delay, SLOW_COMMIT_DELAY.as_millis().to_string())?;
     service.set_variable("ETCD_SCHEDULER_SLOW_STORE", delay.display().to_string());
     Ok(birth::birth(&mut service).await?.0)
 }

@@ -29,14 +29,14 @@ const POLLED_PATHS: [&str; 5] =
 /// its member restarts, but the test proves nothing without the load of backups.
 const MIN_BACKUPS: usize = 25;
 
-const FIGURES: [(&str, Unit); 4] = [
+const SAMPLED_METRICS: [(&str, Unit); 4] = [
     ("Resident memory", Unit::Megabytes),
     ("File descriptors", Unit::Count),
     ("Async tasks", Unit::Count),
     ("Threads", Unit::Count),
 ];
 
-/// One value for each entry of [`FIGURES`], in the same order.
+/// One value for each entry of [`SAMPLED_METRICS`], in the same order.
 type Sample = [f64; 4];
 
 pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
@@ -68,7 +68,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
         backups.len()
     );
 
-    let rows = FIGURES
+    let rows = SAMPLED_METRICS
         .into_iter()
         .enumerate()
         .map(|(index, (figure, unit))| {

@@ -86,7 +86,7 @@ pub(crate) fn rows(births: &Births) -> Vec<Measurement> {
             .iter()
             .map(|timeline| timeline[number])
             .collect();
-        Measurement::times(format!("Step of that start: {name}"), &times)
+        Measurement::from_durations(format!("Step of that start: {name}"), &times)
     };
     names.enumerate().map(row).collect()
 }

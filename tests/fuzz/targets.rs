@@ -32,14 +32,14 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| TARGET(data));
 
 fn bbolt(mut data: &[u8]) {
     let filter = ReadFilter {
-        values: true,
+        keeps_values: true,
         skips_checksum: true,
         ..ReadFilter::default()
     };
     let scratch = scratch();
     if let Ok(database) = Database::read(&mut data, &filter, &scratch) {
-        key_listing::keys(&database, u64::MAX, &mut |_| Ok(())).unwrap();
-        usage::of(&database, b"", usage::DEPTH).unwrap();
+        key_listing::list_keys(&database, u64::MAX, &mut |_| Ok(())).unwrap();
+        usage::by_prefix(&database, b"", usage::DEFAULT_DEPTH).unwrap();
     }
 }
 
@@ -70,7 +70,7 @@ fn segment(data: &[u8]) {
     let _ = batch.revision_at(1);
     for change in &batch.changes {
         change.leases().for_each(drop);
-        change.of_keys(&ReadFilter::default()).for_each(drop);
+        change.key_changes(&ReadFilter::default()).for_each(drop);
     }
     let _ = ChangeLog::new(4, &scratch()).unwrap().add(batch);
 }

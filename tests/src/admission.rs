@@ -18,20 +18,20 @@ const MIN_TESTS_PER_CORE: usize = 2;
 
 /// A further test is admitted if the cores were idle for at least this share of one measurement
 /// interval.
-const IDLE_SHARE: f64 = 0.2;
+const MIN_IDLE_SHARE: f64 = 0.2;
 const MEASUREMENT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Admits tests one at a time, so that each measurement includes the load of the test admitted
 /// before.
 static ADMISSION_LOCK: Mutex<()> = Mutex::new(());
-static RUNNING: AtomicUsize = AtomicUsize::new(0);
+static RUNNING_TESTS: AtomicUsize = AtomicUsize::new(0);
 
 /// Counts a test as running until it is dropped. It is stored in a thread-local, because each test
 /// has its own thread, which ends with the test.
-struct Admitted;
+struct AdmissionGuard;
 
 thread_local! {
-    static THIS_TEST: Admitted = Admitted::wait();
+    static THIS_TEST: AdmissionGuard = AdmissionGuard::wait();
 }
 
 /// Blocks until the machine has CPU capacity for the calling test. A test that is next in line
@@ -40,24 +40,24 @@ pub fn wait_for_cpu_capacity() {
     THIS_TEST.with(|_| ());
 }
 
-impl Admitted {
+impl AdmissionGuard {
     fn wait() -> Self {
         let _guard = ADMISSION_LOCK.lock();
         let cores = thread::available_parallelism().map_or(1, usize::from);
         let started = Instant::now();
         #[expect(clippy::missing_spin_loop, reason = "`idle_share` sleeps")]
-        while RUNNING.load(Ordering::Relaxed) >= MIN_TESTS_PER_CORE * cores
-            && idle_share().is_some_and(|share| share < IDLE_SHARE)
+        while RUNNING_TESTS.load(Ordering::Relaxed) >= MIN_TESTS_PER_CORE * cores
+            && idle_share().is_some_and(|share| share < MIN_IDLE_SHARE)
             && started.elapsed() < PATIENCE
         {}
-        RUNNING.fetch_add(1, Ordering::Relaxed);
-        Admitted
+        RUNNING_TESTS.fetch_add(1, Ordering::Relaxed);
+        AdmissionGuard
     }
 }
 
-impl Drop for Admitted {
+impl Drop for AdmissionGuard {
     fn drop(&mut self) {
-        RUNNING.fetch_sub(1, Ordering::Relaxed);
+        RUNNING_TESTS.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

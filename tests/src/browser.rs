@@ -19,13 +19,13 @@ use crate::programs;
 use crate::scheduler::{LOOK_AGAIN, PATIENCE};
 
 /// The JSON key under which WebDriver returns an element's ID.
-const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
+const ELEMENT_ID_KEY: &str = "element-6066-11e4-a52e-4f735466cecf";
 
 /// A browser session. Dropping it terminates the browser.
 pub struct Browser {
     driver: Child,
     client: reqwest::Client,
-    session: String,
+    session_url: String,
     _profile: tempfile::TempDir,
 }
 
@@ -50,14 +50,14 @@ impl Browser {
             format!("--user-data-dir={}", profile.path().display()),
             "--window-size=1280,900".to_owned(),
         ];
-        arguments.extend(ARGUMENTS.map(str::to_owned));
+        arguments.extend(CHROMIUM_ARGUMENTS.map(str::to_owned));
         if rustix::process::geteuid().is_root() {
             arguments.push("--no-sandbox".to_owned());
         }
         let mut browser = Browser {
             driver,
             client: reqwest::Client::builder().timeout(PATIENCE).build()?,
-            session: format!("http://127.0.0.1:{port}/session"),
+            session_url: format!("http://127.0.0.1:{port}/session"),
             _profile: profile,
         };
         let options = json!({
@@ -73,7 +73,7 @@ impl Browser {
             .send_command(Method::POST, "", &capabilities)
             .await?;
         let id = session["sessionId"].as_str().context("no session")?;
-        browser.session = format!("{}/{id}", browser.session);
+        browser.session_url = format!("{}/{id}", browser.session_url);
         Ok(browser)
     }
 
@@ -85,7 +85,7 @@ impl Browser {
     ) -> Result<Value> {
         let mut request = self
             .client
-            .request(method, format!("{}{path}", self.session));
+            .request(method, format!("{}{path}", self.session_url));
         if !body.is_null() {
             request = request.body(body.to_string());
         }
@@ -136,7 +136,7 @@ impl Browser {
         loop {
             match self.send_command(Method::POST, "/element", &body).await {
                 Ok(found) => {
-                    let id = found[ELEMENT].as_str();
+                    let id = found[ELEMENT_ID_KEY].as_str();
                     return Ok(format!("/element/{}", id.context("no element")?));
                 }
                 Err(why) if started.elapsed() > PATIENCE => {
@@ -202,7 +202,9 @@ impl Browser {
     /// Returns the HTML of the elements that overflow the window or their parent, with all
     /// `<details>` expanded.
     pub async fn overflowing_elements(&self) -> Result<Vec<String>> {
-        Ok(serde_json::from_value(self.run(STICKING_OUT).await?)?)
+        Ok(serde_json::from_value(
+            self.run(FIND_OVERFLOW_SCRIPT).await?,
+        )?)
     }
 
     /// Returns a screenshot of the window, as PNG.
@@ -219,7 +221,7 @@ impl Browser {
     }
 }
 
-const STICKING_OUT: &str = "
+const FIND_OVERFLOW_SCRIPT: &str = "
     const folded = [...document.querySelectorAll('details:not([open])')];
     folded.forEach((part) => { part.open = true; });
     const found = [...document.querySelectorAll('body, body :not(.skip, option, svg *)')].filter((part) => {
@@ -232,7 +234,7 @@ const STICKING_OUT: &str = "
     folded.forEach((part) => { part.open = false; });
     return found.map((part) => part.outerHTML.slice(0, 200));";
 
-const ARGUMENTS: [&str; 9] = [
+const CHROMIUM_ARGUMENTS: [&str; 9] = [
     "--headless",
     // The browser exits when this pipe closes, so it cannot outlive its driver, even if the driver
     // is killed.

@@ -15,7 +15,7 @@ pub const RELEASE_1_7_0: &str = "a8e300e0";
 /// The script that builds debug binaries of a release. `$1` is the commit, and `$2` the output
 /// directory. To reuse this checkout's compiled dependencies, it copies our Cargo profiles, and
 /// also builds a test so that the dependencies get the same features.
-const BUILD: &str = r#"
+const DEBUG_BUILD_SCRIPT: &str = r#"
     unset $(env | sed -n 's/^\(CARGO_\(PKG\|MANIFEST\)_[A-Z_]*\)=.*/\1/p') LD_LIBRARY_PATH
     export CARGO_BUILD_BUILD_DIR="$PWD/target" CARGO_INCREMENTAL=0
     rm -rf "$2.source"; mkdir "$2.source"
@@ -32,7 +32,7 @@ const BUILD: &str = r#"
 
 /// The script that builds the binaries of a release as they were shipped. `$1` is the commit, and
 /// `$2` the output directory.
-const BUILD_AS_SHIPPED: &str = r#"
+const RELEASE_BUILD_SCRIPT: &str = r#"
     rm -rf "$2.source"; mkdir "$2.source"
     git archive --output "$2.source/source.tar" "$1"
     cd "$2.source"; tar -xf source.tar
@@ -49,12 +49,12 @@ pub fn binaries() -> Result<PathBuf> {
 /// Returns the directory with the binaries of the release at `commit`, for tests of data that only
 /// that release writes.
 pub fn binaries_of(commit: &str) -> Result<PathBuf> {
-    build(commit, &format!("release-{commit}"), BUILD)
+    build(commit, &format!("release-{commit}"), DEBUG_BUILD_SCRIPT)
 }
 
 /// The directory with the optimized binaries of the release at `commit`, for benchmarks.
 pub fn shipped_binaries_of(commit: &str) -> Result<PathBuf> {
-    build(commit, &format!("shipped-{commit}"), BUILD_AS_SHIPPED)
+    build(commit, &format!("shipped-{commit}"), RELEASE_BUILD_SCRIPT)
 }
 
 fn build(commit: &str, name: &str, script: &str) -> Result<PathBuf> {

@@ -30,7 +30,7 @@ fn sources(path: PathBuf) -> Vec<PathBuf> {
 
 /// Asserts that no module in `directory` imports from a higher layer of the table under `heading`.
 /// Modules that are not in the table count as above all layers. Test code may import any module.
-fn check(heading: &str, directory: &str) {
+fn assert_no_upward_imports(heading: &str, directory: &str) {
     let layers = layers(heading);
     let depth = |path: &str| {
         layers.iter().position(|layer| {
@@ -73,27 +73,27 @@ fn check(heading: &str, directory: &str) {
 
 #[test]
 fn planner() {
-    check("## Planner layers", "crates/planner/src");
+    assert_no_upward_imports("## Planner layers", "crates/planner/src");
 }
 
 #[test]
 fn scheduler() {
-    check("## Scheduler layers", "scheduler/src");
+    assert_no_upward_imports("## Scheduler layers", "scheduler/src");
 }
 
 #[test]
 fn backup_service() {
-    check("## Backup service layers", "crates/backup-service/src");
+    assert_no_upward_imports("## Backup service layers", "crates/backup-service/src");
 }
 
 #[test]
 fn executor() {
-    check("## Executor layers", "executor/src");
+    assert_no_upward_imports("## Executor layers", "executor/src");
 }
 
 #[test]
 fn cli() {
-    check("## CLI layers", "crates/cli/src");
+    assert_no_upward_imports("## CLI layers", "crates/cli/src");
 }
 
 /// Returns the path and the non-test code of each Rust file in a directory.

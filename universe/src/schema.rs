@@ -148,7 +148,7 @@ pub fn refused(config: &Value, given: &Value) -> Vec<(String, String)> {
 /// schema spells them. Wrong options stay as they are.
 #[must_use]
 pub fn for_dcos(file: &Value) -> Value {
-    etcd_config::for_package(file)
+    etcd_config::to_package_format(file)
 }
 
 #[cfg(test)]

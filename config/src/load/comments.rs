@@ -8,7 +8,7 @@ const DCOS_SYNTAX_NOTE: &str = "note: the options file has comments or trailing 
 
 /// Replaces comments and trailing commas with spaces, so that the parser reports errors at their
 /// original line and column.
-pub(super) fn strip(text: &str) -> String {
+pub(super) fn blank_comments_and_trailing_commas(text: &str) -> String {
     let mut bytes = text.as_bytes().to_vec();
     // `strip_slice` fails only at a slash that starts no comment, and has already blanked that
     // slash. Restore it, or the invalid `/5` would be read as 5.
@@ -33,7 +33,7 @@ pub(super) fn strip(text: &str) -> String {
 #[must_use]
 pub fn options_file_warnings(file: &[u8]) -> Vec<String> {
     let text = text_file::decode(file).unwrap_or_default();
-    let json = strip(&text);
+    let json = blank_comments_and_trailing_commas(&text);
     let warnings = duplicate_warnings(&json).into_iter();
     warnings
         .map(|warning| format!("warning: {warning}"))

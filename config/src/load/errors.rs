@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use super::json_text::BrokenJson;
+use super::json_text::JsonSyntaxError;
 use crate::{Problem, Value};
 
 /// Where a value came from.
@@ -53,7 +53,7 @@ pub enum LoadError {
         /// The file, or what else it was.
         place: String,
         /// Where it is wrong, and why.
-        why: BrokenJson,
+        why: JsonSyntaxError,
     },
     /// The options file, or a section of it, does not hold options.
     #[error(

@@ -2,12 +2,13 @@
 //! look correct.
 
 /// Invisible characters that `char::is_whitespace` does not match.
-const INVISIBLE: &str = "\u{ad}\u{200b}\u{200c}\u{200d}\u{200e}\u{200f}\u{2060}";
+const INVISIBLE_CHARACTERS: &str =
+    "\u{ad}\u{200b}\u{200c}\u{200d}\u{200e}\u{200f}\u{2060}";
 
 /// Advice for a character that is invisible, or that looks like an ASCII space.
 fn character_hint(letter: char) -> Option<String> {
-    let is_invisible =
-        INVISIBLE.contains(letter) || letter.is_whitespace() && !letter.is_ascii();
+    let is_invisible = INVISIBLE_CHARACTERS.contains(letter)
+        || letter.is_whitespace() && !letter.is_ascii();
     let code = u32::from(letter);
     is_invisible.then(|| format!("delete the invisible character U+{code:04X}"))
 }

@@ -8,7 +8,7 @@ use super::suggest::nearest_word;
 /// A JSON syntax error with its position.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}, column {column}: {reason}")]
-pub struct BrokenJson {
+pub struct JsonSyntaxError {
     /// The line number, starting at 1.
     pub line: usize,
     /// The column in characters, starting at 1.
@@ -21,7 +21,7 @@ pub struct BrokenJson {
 /// # Errors
 ///
 /// Returns the position of the syntax error, and what the parser expected there.
-pub fn parse(text: &str) -> Result<Json, BrokenJson> {
+pub fn parse(text: &str) -> Result<Json, JsonSyntaxError> {
     serde_json::from_str(text).map_err(|error| {
         // `serde_json` has no accessor for the message without its position.
         let position = format!(" at line {} column {}", error.line(), error.column());
@@ -29,7 +29,7 @@ pub fn parse(text: &str) -> Result<Json, BrokenJson> {
         let line = text.lines().nth(error.line().saturating_sub(1));
         let before = line.unwrap_or_default().char_indices();
         let column = before.take_while(|(at, _)| *at < error.column()).count();
-        BrokenJson {
+        JsonSyntaxError {
             line: error.line(),
             column: column.max(1),
             reason: error.to_string().replace(&position, ""),

@@ -119,7 +119,7 @@ pub fn read_document(bytes: &[u8], origin: &Origin) -> Result<(String, Json), Lo
         origin: origin.clone(),
         reason: why.to_string(),
     })?;
-    let text = super::comments::strip(&text);
+    let text = super::comments::blank_comments_and_trailing_commas(&text);
     match json_text::parse(&text) {
         Ok(json) if count_keys(&json).max(count_entries(&text)) > KEY_LIMIT => {
             Err(too_large(format!("{KEY_LIMIT} keys")))
@@ -272,7 +272,7 @@ impl Reading {
             });
         }
         let (url, mistake) = (
-            zookeeper::normalized(name, json),
+            zookeeper::normalize_url(name, json),
             zookeeper::diagnose_url(name, json),
         );
         let read = |spelling| {

@@ -61,7 +61,7 @@ fn exceeded_limit(row: &OptionRow, value: &Json, current: &Options) -> Option<St
         let text = value
             .as_str()
             .map_or_else(|| value.to_string(), str::to_owned);
-        return crate::placement::limits::exceeded(
+        return crate::placement::limits::exceeded_limit(
             &text,
             &current.node.placement_constraint,
         );

@@ -7,7 +7,7 @@ const DEFAULT_PORT: u16 = 2181;
 
 /// Returns the canonical form of a `zk://` URL, with a port for each server. Returns `None` if
 /// `option` takes no ZooKeeper URL, or if `value` is not such a URL or contains credentials.
-pub(super) fn normalized(option: &str, value: &Json) -> Option<Json> {
+pub(super) fn normalize_url(option: &str, value: &Json) -> Option<Json> {
     let (scheme, rest) = url_of(option, value)?.split_once("://")?;
     if !scheme.eq_ignore_ascii_case("zk") || rest.contains('@') {
         return None;

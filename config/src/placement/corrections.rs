@@ -72,7 +72,7 @@ fn suggest_correction(text: &str) -> Option<PlacementConstraints> {
 fn parse_fixing_typos(text: &str) -> Option<PlacementConstraints> {
     let mut text = text.to_owned();
     for _ in 0..MAX_PARSE_ATTEMPTS {
-        if limits::exceeded(&text, &PlacementConstraints::default()).is_some() {
+        if limits::exceeded_limit(&text, &PlacementConstraints::default()).is_some() {
             return None;
         }
         let (found, expected) = match text.parse() {

@@ -14,7 +14,10 @@ const MAX_COMPILED_BYTES: usize = 1 << 20;
 
 /// Returns an error message if the constraints in `text` exceed a limit. What the `current`
 /// constraints already have is not refused, and syntax errors are left to the parser.
-pub(crate) fn exceeded(text: &str, current: &PlacementConstraints) -> Option<String> {
+pub(crate) fn exceeded_limit(
+    text: &str,
+    current: &PlacementConstraints,
+) -> Option<String> {
     let rows = parse::rows(text).ok()?;
     if rows.len() > MAX_CONSTRAINTS.max(current.0.len()) {
         return Some(format!(

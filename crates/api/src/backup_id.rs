@@ -18,11 +18,11 @@ use etcd_keys::rewriting::Leases;
 /// The alias for the ID of the newest backup.
 pub const LATEST: &str = "latest";
 /// The ID suffix that selects a backup's data without its leases and their keys.
-pub const UNLEASED: &str = "_unleased";
+pub const UNLEASED_SUFFIX: &str = "_unleased";
 
 /// The suffix that `--with-leased` appends to the backup ID in a restore request. It precedes the
 /// suffix for the [`UserChoice`].
-pub const WITH_LEASED: &str = "_leased";
+pub const WITH_LEASED_SUFFIX: &str = "_leased";
 
 /// The start of the suffix that holds a [`UserChoice`], or the time at which a restore saved the
 /// etcd users.
@@ -80,14 +80,14 @@ pub fn with_user_choice(backup: &str, choice: Option<UserChoice>) -> String {
 /// [`with_user_choice`].
 #[must_use]
 pub fn split_user_choice(request: &str) -> (&str, Option<UserChoice>) {
-    split_users(request, UserChoice::parse)
+    split_users_suffix(request, UserChoice::parse)
 }
 
 /// Splits the `_leased` suffix off a restore request whose [`UserChoice`] was already removed.
 /// Returns the backup ID or URL, and whether the operator has chosen to keep leased keys.
 #[must_use]
 pub fn split_with_leased(request: &str) -> (&str, bool) {
-    match request.strip_suffix(WITH_LEASED) {
+    match request.strip_suffix(WITH_LEASED_SUFFIX) {
         Some(id) => (id, true),
         None => (request, false),
     }
@@ -104,10 +104,10 @@ pub fn with_saved_users(id: &str, saved_at_ms: u64) -> String {
 /// [`with_saved_users`].
 #[must_use]
 pub fn split_saved_users(id: &str) -> (&str, Option<u64>) {
-    split_users(id, |digits| digits.parse().ok())
+    split_users_suffix(id, |digits| digits.parse().ok())
 }
 
-fn split_users<T>(text: &str, parse: fn(&str) -> Option<T>) -> (&str, Option<T>) {
+fn split_users_suffix<T>(text: &str, parse: fn(&str) -> Option<T>) -> (&str, Option<T>) {
     if let Some((before, suffix)) = text.rsplit_once(USERS_SUFFIX)
         && let Some(users) = parse(suffix)
     {
@@ -147,7 +147,7 @@ pub fn split(id: &str) -> (&str, &str) {
 #[must_use]
 pub fn parse(id: &str) -> Option<(&str, Option<Point>, Leases)> {
     let (backup, suffix) = split(split_saved_users(id).0);
-    let (point, leases) = match suffix.strip_suffix(UNLEASED) {
+    let (point, leases) = match suffix.strip_suffix(UNLEASED_SUFFIX) {
         Some(rest) => (rest, Leases::Drop),
         None => (suffix, Leases::Keep),
     };
@@ -185,7 +185,7 @@ mod tests {
         for point in [Point::Revision(9), Point::Time(7500)] {
             let id = point.id(LATEST);
             assert_eq!(parse(&id), Some((LATEST, Some(point), Leases::Keep)));
-            let id = id + UNLEASED;
+            let id = id + UNLEASED_SUFFIX;
             assert_eq!(parse(&id), Some((LATEST, Some(point), Leases::Drop)));
             let with_users = with_saved_users(&id, 17);
             assert_eq!(parse(&with_users), parse(&id));

@@ -443,7 +443,7 @@ impl OptionChange {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ChangeRefused {
     /// A stable code, for scripts: `not_understood`, `refused`, `managed_elsewhere`,
-    /// `no_previous`.
+    /// `no_previous_options_error`.
     pub code: String,
     /// All reasons, one a line.
     pub message: String,

@@ -17,7 +17,7 @@ impl DoctorReport {
     /// Builds the report from the service's conditions. `cli` is the name by which the suggested
     /// commands invoke the CLI.
     #[must_use]
-    pub fn of(mut conditions: Vec<Condition>, cli: &str) -> Self {
+    pub fn from_conditions(mut conditions: Vec<Condition>, cli: &str) -> Self {
         conditions.retain(|condition| Severity::of(condition.severity).is_some());
         conditions.sort_by_key(|condition| std::cmp::Reverse(condition.severity));
         DoctorReport {
@@ -39,7 +39,7 @@ impl DoctorReport {
 
     /// Returns how many findings are serious.
     #[must_use]
-    pub fn serious(&self) -> usize {
+    pub fn serious_count(&self) -> usize {
         self.findings
             .iter()
             .filter(|it| it.severity == Severity::Serious)
@@ -65,7 +65,7 @@ impl Finding {
         // A current fault gets no fix command, because it changes quickly. Its finding points to
         // `status`, which shows whether the remedies still apply.
         let is_fix = |remedy: &Remedy| {
-            !condition.is_current()
+            !condition.is_work_or_health()
                 && remedy.only_if.is_none()
                 && remedy.refused.is_none()
         };
@@ -135,7 +135,7 @@ mod tests {
             Code::NoTls,
         ]
         .map(|code| Condition::of_service(code, ""));
-        let report = DoctorReport::of(conditions.to_vec(), "dcos-etcd");
+        let report = DoctorReport::from_conditions(conditions.to_vec(), "dcos-etcd");
         let codes: Vec<_> = report
             .faults_first()
             .into_iter()

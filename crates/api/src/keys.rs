@@ -82,7 +82,7 @@ impl PartialRestore {
 
 /// Formats a byte count, using B or kB for small values. As in the options, a kB is 2^10 bytes and
 /// an MB is 2^20 bytes.
-pub fn size(bytes: u64) -> String {
+pub fn format_size(bytes: u64) -> String {
     match bytes {
         0..10_000 => format!("{bytes} B"),
         10_000..10_240_000 => format!("{} kB", bytes.div_ceil(1 << 10)),

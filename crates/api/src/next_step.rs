@@ -1,7 +1,7 @@
 //! Selects what an operator should do first. `dcos-etcd status` and the web UI show this advice
 //! below the headline.
 
-use etcd_conditions::{Condition, accepted, advice};
+use etcd_conditions::{Condition, accepted_remedies, advice};
 
 use crate::status::ServiceStatus;
 
@@ -14,9 +14,9 @@ pub struct NextStep {
 }
 
 impl NextStep {
-    fn of(condition: &Condition) -> Self {
+    fn from_condition(condition: &Condition) -> Self {
         NextStep {
-            advice: advice(accepted(&condition.remedies)),
+            advice: advice(accepted_remedies(&condition.remedies)),
             cause: condition.statement(),
         }
     }
@@ -26,7 +26,7 @@ impl ServiceStatus {
     /// Returns what an operator should do first, or `None` if no condition has a remedy to follow
     /// now.
     pub fn next_step(&self) -> Option<NextStep> {
-        most_urgent(&self.conditions).map(NextStep::of)
+        most_urgent(&self.conditions).map(NextStep::from_condition)
     }
 }
 
@@ -68,7 +68,8 @@ mod tests {
     #[test]
     fn each_worse_trouble_comes_first() {
         let mut conditions = vec![
-            Condition::of_service(Code::NoTls, "").with([Remedy::manual("no step")]),
+            Condition::of_service(Code::NoTls, "")
+                .with_remedies([Remedy::manual("no step")]),
         ];
         let next = |conditions: &[Condition]| {
             status(|status| status.conditions = conditions.to_vec()).next_step()
@@ -86,7 +87,8 @@ mod tests {
             Code::TooLittleMemory,
         ] {
             conditions.push(
-                Condition::of_service(code, "").with([Remedy::manual(code.name())]),
+                Condition::of_service(code, "")
+                    .with_remedies([Remedy::manual(code.name())]),
             );
             assert_eq!(next(&conditions).unwrap().advice, code.name());
         }
@@ -97,10 +99,13 @@ mod tests {
         let mut replace = Remedy::manual("Or replace the pod");
         replace.refused = Some("Resume the plan first".to_owned());
         let condition = Condition::of_service(Code::AgentUnreachable, "")
-            .with([Remedy::manual("Bring back agent b"), replace.clone()]);
-        assert_eq!(NextStep::of(&condition).advice, "Bring back agent b");
+            .with_remedies([Remedy::manual("Bring back agent b"), replace.clone()]);
+        assert_eq!(
+            NextStep::from_condition(&condition).advice,
+            "Bring back agent b"
+        );
 
-        let refused = Condition::of_service(Code::NoQuorum, "").with([replace]);
+        let refused = Condition::of_service(Code::NoQuorum, "").with_remedies([replace]);
         let both = [refused, condition];
         assert_eq!(most_urgent(&both[..1]), None);
         assert_eq!(most_urgent(&both), Some(&both[1]));

@@ -261,7 +261,7 @@ fn tag(path: &str) -> &str {
 }
 
 fn parameter(route: &Route, field: &Parameter) -> Value {
-    let is_in_path = route.has_in_path(field.name);
+    let is_in_path = route.has_path_parameter(field.name);
     let schema = match &field.kind {
         Kind::Boolean | Kind::LenientBoolean => json!({"type": "boolean"}),
         Kind::Range(min, max) => {

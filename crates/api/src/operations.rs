@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::configurations::OptionChange;
 
 /// The response header with the ID of the operation that a request has started.
-pub const OPERATION_ID: &str = "operation-id";
+pub const OPERATION_ID_HEADER: &str = "operation-id";
 
 /// A change that the scheduler has accepted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

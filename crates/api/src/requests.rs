@@ -70,7 +70,8 @@ mod tests {
             assert!(seen.insert((method, path)), "{path}");
             assert!(request.description.ends_with('.'), "{path}");
             let in_path = request.parameters.iter();
-            let in_path = in_path.filter(|field| request.route.has_in_path(field.name));
+            let in_path =
+                in_path.filter(|field| request.route.has_path_parameter(field.name));
             assert_eq!(in_path.count(), path.matches('{').count(), "{path}");
         }
     }

@@ -8,9 +8,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use etcd_conditions::{Category, Code, Condition, Progress, Severity, Subject, Verdict};
 
-pub use self::details::{duration, notice_text};
+pub use self::details::{format_duration, notice_text};
 pub use self::first_line::FirstLine;
-use self::first_line::is_planned;
+use self::first_line::has_no_fault;
 use crate::status::{ClusterState, PlanSummary, PodStatus, Role, ServiceStatus, Waiting};
 
 /// Characters of a cause in the first line.
@@ -92,7 +92,7 @@ impl ServiceStatus {
     /// How the cluster is, and what is under way.
     pub fn summary(&self) -> Summary {
         let conditions = &self.conditions;
-        let verdict = Verdict::of(conditions);
+        let verdict = Verdict::from_conditions(conditions);
         let voters = self.voters();
         let spare = voters.healthy.saturating_sub(voters.needed());
         let spare = spare.min(self.tolerated_failures);
@@ -151,7 +151,7 @@ impl ServiceStatus {
             }
             .to_owned()
         } else if verdict == Verdict::Down
-            && (healthy >= needed || is_planned(conditions))
+            && (healthy >= needed || has_no_fault(conditions))
         {
             format!("Clients cannot write; {count}")
         } else if healthy >= needed {
@@ -362,7 +362,7 @@ impl ServiceStatus {
         };
         match self.at_ms.saturating_sub(since) {
             0..1000 => String::new(),
-            milliseconds => format!(", down for {}", duration(milliseconds)),
+            milliseconds => format!(", down for {}", format_duration(milliseconds)),
         }
     }
 
@@ -741,8 +741,9 @@ pub(crate) mod tests {
             |status| {
                 let pod: etcd_conditions::Pod = "etcd-0".to_owned().try_into().unwrap();
                 status.conditions.push(
-                    Condition::new(Code::SlowDisk, pod.0, "slow")
-                        .with([etcd_conditions::Remedy::manual("Stop other work")]),
+                    Condition::new(Code::SlowDisk, pod.0, "slow").with_remedies([
+                        etcd_conditions::Remedy::manual("Stop other work"),
+                    ]),
                 );
             },
             Safety::AtRisk,

@@ -36,7 +36,7 @@ pub trait Cluster: Send + Sync {
     fn connect<'a>(
         &'a self,
         url: &'a str,
-        limits: RequestLimits,
+        limits: RequestTimeouts,
     ) -> BoxFuture<'a, Result<Box<dyn Member>, EtcdError>>;
 
     /// Starts a snapshot on the most suitable member that `donors` allows. The error explains why
@@ -99,7 +99,7 @@ pub trait Member: Send + Sync {
 
 /// The timeouts for the requests on a connection to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RequestLimits {
+pub enum RequestTimeouts {
     /// Timeouts of a few seconds. A member that does not answer in that time counts as down.
     Short,
     /// The client's default timeouts, for requests that may read or write a lot of data.
@@ -155,7 +155,7 @@ pub struct MemberSnapshot {
     /// The etcd version of the sending member.
     pub version: String,
     /// The snapshot data. The stream ends without an error only if the checksum matches.
-    pub pieces: BoxStream<'static, Result<Vec<u8>, EtcdError>>,
+    pub chunks: BoxStream<'static, Result<Vec<u8>, EtcdError>>,
     /// A guard that keeps the sending member from being defragmented until it is dropped.
     pub defragmentation_guard: Box<dyn Send + Sync>,
 }
@@ -170,7 +170,7 @@ pub struct VerificationRequest {
     /// The size of the unpacked database.
     pub database_bytes: u64,
     /// How long to wait for a machine with enough resources for the temporary etcd.
-    pub start_within: Duration,
+    pub start_timeout: Duration,
 }
 
 /// Why a backup verification ended without a result. Each variant holds a message for operators.
@@ -255,7 +255,7 @@ pub struct MembersView {
     /// Whether any voter is known to serve. This includes a voter that only its executor can reach.
     pub is_any_serving: bool,
     /// The healthy members, with the most up-to-date follower first and the leader last.
-    pub reachable: Vec<MemberEndpoint>,
+    pub healthy_endpoints: Vec<MemberEndpoint>,
     /// The client URLs of all running members.
     pub running_urls: Vec<String>,
     /// Why no healthy member can provide a snapshot now, or `None` if one of the
@@ -280,11 +280,11 @@ pub struct MembersView {
 pub struct DatabaseUsage {
     pub pod: SlotName,
     /// The size of the database file in bytes, which etcd compares with the quota.
-    pub file: u64,
+    pub file_bytes: u64,
     /// The number of bytes of the database file that are in use.
-    pub in_use: u64,
+    pub used_bytes: u64,
     /// The quota in bytes with which the member runs.
-    pub quota: u64,
+    pub quota_bytes: u64,
 }
 
 /// The parts of the members' target configuration that matter for backups and restores.
@@ -302,7 +302,7 @@ pub struct EtcdSettings {
     pub has_certificates: bool,
     pub requires_client_certificates: bool,
     /// Whether the options enable authentication.
-    pub wants_authentication: bool,
+    pub is_auth_configured: bool,
     /// Whether authentication may be enabled: the scheduler has enabled it, or does not know
     /// whether its request has taken effect.
     pub may_have_authentication: bool,
@@ -317,7 +317,7 @@ pub struct EtcdSettings {
 impl ClusterView {
     /// Whether a restore is about to replace all data. Such a restore saves the current data
     /// itself, so no other backup is needed.
-    pub(crate) fn prepares_restore(&self) -> bool {
+    pub(crate) fn is_preparing_restore(&self) -> bool {
         self.restore.is_staging || self.restore.is_checking
     }
 

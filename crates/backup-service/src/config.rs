@@ -15,18 +15,18 @@ pub(crate) struct Config {
     pub(crate) options: BackupOptions,
     /// The URL of the current backup store.
     pub(crate) url: String,
-    pub(crate) is_own_disk: bool,
+    pub(crate) is_default_store: bool,
     /// The path or URL of the secret in `backup.credentials`.
     pub(crate) credentials: Option<String>,
     pub(crate) schedule: Option<Schedule>,
     pub(crate) keep: Keep,
     /// The retention counts of `keep`, in the form that messages print.
-    pub(crate) kept: KeepCounts,
+    pub(crate) keep_counts: KeepCounts,
     /// The IDs of other clusters whose backups are also subject to retention, from
     /// `backup.take_over`.
-    pub(crate) taken_over: Vec<String>,
+    pub(crate) taken_over_clusters: Vec<String>,
     /// Whether each new backup is verified.
-    pub(crate) verifies: bool,
+    pub(crate) verifies_new_backups: bool,
 }
 
 /// Returns the URL of the default backup store, which is on the scheduler's own disk.
@@ -57,8 +57,8 @@ impl Config {
             window_ms: window
                 .and_then(|window| window.as_millis().try_into().ok())
                 .unwrap_or(u64::MAX),
-            is_own_disk: self.is_own_disk,
-            taken_over: self.taken_over.clone(),
+            is_default_store: self.is_default_store,
+            taken_over_clusters: self.taken_over_clusters.clone(),
         }
     }
 
@@ -85,7 +85,7 @@ impl Config {
         given: &GivenOptions,
     ) -> bool {
         self.options == *backup
-            && self.kept == backup.keep_counts(|name| given.contains(name))
+            && self.keep_counts == backup.keep_counts(|name| given.contains(name))
     }
 
     pub(crate) fn new(
@@ -104,14 +104,14 @@ impl Config {
         Config {
             options: backup.clone(),
             url: store_url(backup, state_dir),
-            is_own_disk: backup.store.is_none(),
+            is_default_store: backup.store.is_none(),
             credentials: backup.credentials.clone(),
 
             schedule: Schedule::new(&backup.schedule).ok(),
             keep,
-            taken_over: backup.take_over.clone(),
-            kept,
-            verifies: backup.verify,
+            taken_over_clusters: backup.take_over.clone(),
+            keep_counts: kept,
+            verifies_new_backups: backup.verify,
         }
     }
 }

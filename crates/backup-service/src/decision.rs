@@ -35,7 +35,7 @@ const VERIFICATION_BACKOFF: Backoff = Backoff::from_secs(30, 3600);
 #[derive(Clone, Default)]
 pub(crate) struct Requests {
     /// The requests for a new full backup, or `None` while no backup can start.
-    pub(crate) take: Option<TakeRequests>,
+    pub(crate) new_backup: Option<TakeRequests>,
     /// The requests for a verification, or `None` while a verification is running.
     pub(crate) verify: Option<VerifyRequests>,
     pub(crate) delete: Option<DeleteRequest>,
@@ -50,7 +50,7 @@ pub(crate) struct TakeRequests {
     pub(crate) scheduled_failures: Attempts,
     /// The cluster's authentication state, if the continuous backup may request a full backup.
     /// `None` unless the continuous backup is recording and a member can provide a snapshot.
-    pub(crate) continuous: Option<Auth>,
+    pub(crate) continuous_auth: Option<Auth>,
     /// The full backups that were started for the continuous backup since the last time that it
     /// needed none. They determine the backoff.
     pub(crate) continuous_attempts: Attempts,
@@ -131,23 +131,23 @@ pub(crate) struct InUse {
     pub(crate) are_all_in_use: bool,
     /// The IDs of the backups that running restores need. The segments of their timelines are
     /// needed too.
-    pub(crate) restored: BTreeSet<String>,
-    pub(crate) verified: Option<String>,
+    pub(crate) being_restored: BTreeSet<String>,
+    pub(crate) being_verified: Option<String>,
 }
 
 impl InUse {
-    pub(crate) fn is_restored(&self, id: &str) -> bool {
-        self.are_all_in_use || self.restored.contains(id)
+    pub(crate) fn is_being_restored(&self, id: &str) -> bool {
+        self.are_all_in_use || self.being_restored.contains(id)
     }
 
     pub(crate) fn contains(&self, id: &str) -> bool {
-        self.is_restored(id) || self.verified.as_deref() == Some(id)
+        self.is_being_restored(id) || self.being_verified.as_deref() == Some(id)
     }
 }
 
 /// Why a full backup is taken now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum BackupTrigger {
+pub(crate) enum BackupReason {
     Scheduled,
     ForContinuous(FullBackupReason),
 }
@@ -155,13 +155,13 @@ pub(crate) enum BackupTrigger {
 /// The work that [`decide`] has chosen.
 #[derive(Default)]
 pub(crate) struct Decision {
-    pub(crate) take: Option<BackupTrigger>,
+    pub(crate) take: Option<BackupReason>,
     /// The time until the next scheduled backup, including any backoff.
     pub(crate) next_scheduled_in: Option<Duration>,
     /// Whether the continuous backup needs no further full backup although its backoff has elapsed.
     /// The caller resets the backoff in that case.
     pub(crate) is_continuous_settled: bool,
-    pub(crate) verify: Option<Manifest>,
+    pub(crate) backup_to_verify: Option<Manifest>,
     pub(crate) backups_to_delete: Vec<BackupPermit>,
     pub(crate) segments_to_delete: Vec<SegmentPermit>,
 }
@@ -229,7 +229,7 @@ impl SegmentPermit {
         pins: &Pins,
         in_use: &InUse,
     ) -> Option<Self> {
-        if catalog.are_segments_held(&self.timeline, |id| in_use.is_restored(id)) {
+        if catalog.are_segments_held(&self.timeline, |id| in_use.is_being_restored(id)) {
             return None;
         }
         pins.exclude_pinned_segments(catalog, &self.timeline, &mut self.segments);
@@ -261,7 +261,7 @@ impl Decision {
             .iter()
             .map(|permit| permit.manifest.id.as_str())
             .collect();
-        catalog.with(|listing, _, _| {
+        catalog.with_change(|listing, _, _| {
             Arc::make_mut(&mut listing.backups)
                 .retain(|entry| !deleted.contains(&*entry.id));
             for permit in &self.segments_to_delete {
@@ -273,18 +273,21 @@ impl Decision {
 
 pub(crate) fn decide(catalog: &Catalog, requests: &Requests, pins: &Pins) -> Decision {
     let mut decision = Decision::default();
-    if let Some(take) = &requests.take {
+    if let Some(take) = &requests.new_backup {
         decide_backup(catalog, take, &mut decision);
     }
     if let Some(verify) = &requests.verify {
-        decision.verify = backup_to_verify(catalog, verify).cloned();
+        decision.backup_to_verify = backup_to_verify(catalog, verify).cloned();
     }
     match &requests.delete {
         None => {}
         Some(DeleteRequest::Expired { keep, trigger }) => {
-            let catalog = catalog.with(|_, _, policy| policy.keep = *keep);
-            decision.backups_to_delete =
-                permits(expired(&catalog, *trigger), pins, &requests.in_use);
+            let catalog = catalog.with_change(|_, _, policy| policy.keep = *keep);
+            decision.backups_to_delete = retention_permits(
+                deletable_expired_backups(&catalog, *trigger),
+                pins,
+                &requests.in_use,
+            );
             if !deletes_only_default_schedule_backups(&catalog, *trigger) {
                 decision.segments_to_delete =
                     segment_permits(&catalog, pins, &requests.in_use);
@@ -295,7 +298,7 @@ pub(crate) fn decide(catalog: &Catalog, requests: &Requests, pins: &Pins) -> Dec
             claim,
             missing_bytes,
         }) => {
-            let permits = permits(
+            let permits = retention_permits(
                 deletable_for_space(catalog, *keep, *claim),
                 pins,
                 &requests.in_use,
@@ -342,12 +345,12 @@ fn decide_backup(catalog: &Catalog, requests: &TakeRequests, decision: &mut Deci
                 .remaining_delay(SCHEDULE_BACKOFF),
         );
         if delay.is_zero() {
-            decision.take = Some(BackupTrigger::Scheduled);
+            decision.take = Some(BackupReason::Scheduled);
             return;
         }
         decision.next_scheduled_in = Some(delay);
     }
-    if let Some(auth) = requests.continuous
+    if let Some(auth) = requests.continuous_auth
         && requests
             .continuous_attempts
             .remaining_delay(CONTINUOUS_BACKOFF)
@@ -355,7 +358,7 @@ fn decide_backup(catalog: &Catalog, requests: &TakeRequests, decision: &mut Deci
     {
         decision.take = catalog
             .full_backup_due(auth)
-            .map(BackupTrigger::ForContinuous);
+            .map(BackupReason::ForContinuous);
         decision.is_continuous_settled = decision.take.is_none();
     }
 }
@@ -388,7 +391,7 @@ fn deletes_only_default_schedule_backups(catalog: &Catalog, trigger: Trigger) ->
 }
 
 /// Returns the expired backups that retention may delete after a backup with this trigger.
-fn expired(catalog: &Catalog, trigger: Trigger) -> Vec<Manifest> {
+fn deletable_expired_backups(catalog: &Catalog, trigger: Trigger) -> Vec<Manifest> {
     let is_limited = deletes_only_default_schedule_backups(catalog, trigger);
     let may_delete = |entry: &&Entry| {
         !is_limited || Trigger::of(&entry.manifest) == Trigger::DefaultSchedule
@@ -410,7 +413,10 @@ fn deletable_for_space(
     claim: SpaceClaim,
 ) -> Vec<Manifest> {
     let expired_with = |keep, trigger| {
-        expired(&catalog.with(|_, _, policy| policy.keep = keep), trigger)
+        deletable_expired_backups(
+            &catalog.with_change(|_, _, policy| policy.keep = keep),
+            trigger,
+        )
     };
     let mut backups = expired_with(keep, claim.trigger());
     if catalog.is_default_store() {
@@ -463,7 +469,7 @@ pub(crate) fn advise_deletion(
 ) -> Option<DeletionAdvice> {
     // Subtract the backups that the service would delete by itself to make space.
     let mut displaced = BTreeSet::new();
-    for permit in permits(
+    for permit in retention_permits(
         deletable_for_space(catalog, keep, SpaceClaim::Upload),
         pins,
         in_use,
@@ -517,7 +523,11 @@ impl fmt::Display for DeletionAdvice {
     }
 }
 
-fn permits(expired: Vec<Manifest>, pins: &Pins, in_use: &InUse) -> Vec<BackupPermit> {
+fn retention_permits(
+    expired: Vec<Manifest>,
+    pins: &Pins,
+    in_use: &InUse,
+) -> Vec<BackupPermit> {
     let permits = expired.into_iter().map(|manifest| BackupPermit {
         manifest,
         reason: DeletionReason::Expired,

@@ -36,7 +36,7 @@ impl Disk {
     }
 
     /// Runs [`Self::check_space`] on another thread, since a store may be a network mount that hangs.
-    pub(crate) async fn check_store_space(
+    pub(crate) async fn check_space_off_thread(
         &self,
         directory: &Path,
         bytes: u64,

@@ -12,7 +12,7 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use crate::cluster::{Cluster, ClusterView, Initiator, RequestLimits};
+use crate::cluster::{Cluster, ClusterView, Initiator, RequestTimeouts};
 use crate::config::Config;
 use crate::disk::Disk;
 use crate::error::LockNotHeld;
@@ -25,7 +25,7 @@ const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) struct Environment {
     pub(crate) cluster: Arc<dyn Cluster>,
     pub(crate) host: Arc<dyn Host>,
-    pub(crate) service: String,
+    pub(crate) service_name: String,
     pub(crate) disk: Disk,
     /// This machine's name, if the default store is in a Mesos sandbox from which the next
     /// scheduler has to fetch it. `None` otherwise.
@@ -50,7 +50,7 @@ impl Environment {
         Environment {
             cluster,
             host,
-            service: settings.service,
+            service_name: settings.service_name,
             disk: Disk::new(settings.state_dir, settings.disk_limit),
             sandbox_machine: settings.sandbox_machine,
             jobs: Jobs::default(),
@@ -160,7 +160,7 @@ impl Environment {
         let revision_requests = view.members.running_urls.iter().map(async |url| {
             let member = self
                 .cluster
-                .connect(url, RequestLimits::Default)
+                .connect(url, RequestTimeouts::Default)
                 .await
                 .ok()?;
             Some(member.status().await.ok()?.revision)
@@ -170,7 +170,7 @@ impl Environment {
 
     /// Returns the root job for a command that an operator gave at the wall-clock time
     /// `requested_at_ms`. A time in the future is treated as if it were equally far in the past.
-    pub(crate) fn operator_request(&self, requested_at_ms: u64) -> Job {
+    pub(crate) fn operator_root_job(&self, requested_at_ms: u64) -> Job {
         let age_ms = self.now_ms().abs_diff(requested_at_ms);
         Job::root(Initiator::Operator(
             self.host.monotonic_ms().saturating_sub(age_ms),
@@ -180,9 +180,9 @@ impl Environment {
     /// Adds an event to the event log, with `why` as its cause.
     pub(crate) fn announce(&self, what: What, why: Option<String>) {
         self.host.announce(BackupEvent {
-            what,
+            kind: what,
             why,
-            asked_by: None,
+            requested_by: None,
         });
     }
 

@@ -15,7 +15,7 @@ use etcd_config::BackupOptions;
 use crate::cluster::ClusterView;
 use crate::config::Config;
 use crate::jobs::OverdueJob;
-use crate::recorder::{RecorderStatus, describe_due};
+use crate::recorder::{RecorderStatus, describe_full_backup_reason};
 use crate::schedule::Timetable;
 use crate::state::MovedStore;
 
@@ -38,7 +38,7 @@ pub struct BackupFacts {
     pub overdue_jobs: Vec<OverdueJob>,
     /// Set if a note in the store says that the newer backups of an earlier installation are in
     /// another store.
-    pub moved: Option<MovedStore>,
+    pub moved_store: Option<MovedStore>,
     /// Why the current `backup.credentials` are unusable, if they are. The previous credentials
     /// stay in use in that case.
     pub credentials_error: Option<String>,
@@ -54,10 +54,10 @@ pub struct BackupFacts {
     pub(crate) cluster: Arc<ClusterView>,
     pub(crate) timetable: Timetable,
     /// The ID of the last backup whose verification failed, and the error message.
-    pub(crate) not_verified: Option<(String, String)>,
+    pub(crate) verification_failure: Option<(String, String)>,
     /// How long the continuous backup has been enabled for the current store and cluster, or `None`
     /// if it is disabled.
-    pub(crate) recording_for: Option<Duration>,
+    pub(crate) continuous_enabled_duration: Option<Duration>,
     /// The cluster's authentication state, which is known only while the continuous backup watches
     /// a member.
     pub(crate) auth: Option<Auth>,
@@ -81,7 +81,10 @@ impl BackupFacts {
             .and_then(|attempt| attempt.error.clone());
         let mut warnings = Vec::from_iter(failure.map(Warning::Failed));
         let next_ms = self.timetable.next_ms(&self.catalog);
-        warnings.extend(self.catalog.warnings(next_ms, self.not_verified.as_ref()));
+        warnings.extend(
+            self.catalog
+                .warnings(next_ms, self.verification_failure.as_ref()),
+        );
         if self.cluster.supports_continuous_backup() {
             warnings.extend(self.lag_warning());
         }
@@ -90,7 +93,9 @@ impl BackupFacts {
     }
 
     fn lag_warning(&self) -> Option<Warning> {
-        let lag = self.catalog.excessive_lag(self.recording_for?)?;
+        let lag = self
+            .catalog
+            .excessive_lag(self.continuous_enabled_duration?)?;
         let backup_reason = self
             .auth
             .and_then(|auth| self.catalog.full_backup_due(auth));
@@ -99,12 +104,12 @@ impl BackupFacts {
                 why.clone()
             }
             (_, Some(backup_reason)) => {
-                let (_, reason) = describe_due(backup_reason);
+                let (_, reason) = describe_full_backup_reason(backup_reason);
                 format!("it waits for a full backup, because {reason}")
             }
             _ => "it waits for the watch or the store".to_owned(),
         };
-        Some(Warning::Behind {
+        Some(Warning::ContinuousBackupBehind {
             seconds: lag.as_secs(),
             why,
         })
@@ -113,7 +118,7 @@ impl BackupFacts {
     /// Returns how far the continuous backup lags behind the cluster, or `None` if it is disabled.
     #[must_use]
     pub fn continuous_lag(&self) -> Option<Duration> {
-        Some(self.catalog.lag(self.recording_for?))
+        Some(self.catalog.lag(self.continuous_enabled_duration?))
     }
 
     /// Returns the last revision of the current cluster that the continuous backup has stored, or
@@ -125,7 +130,7 @@ impl BackupFacts {
         }
         let cluster_id = self.cluster.id.map(|id| id.to_string()).unwrap_or_default();
         let timeline = self.catalog.timeline(&cluster_id, View::Stored);
-        Some(timeline.end().map_or(0, |end| end.revision))
+        Some(timeline.resume_position().map_or(0, |end| end.revision))
     }
 
     /// When the newest intact backup began, in milliseconds since 1970.

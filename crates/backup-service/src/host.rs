@@ -96,7 +96,7 @@ pub trait SecretSource: Send + Sync {
 #[derive(Clone, Debug)]
 pub struct HostSettings {
     /// `service.name`, which is part of every path in a store.
-    pub service: String,
+    pub service_name: String,
     /// The absolute path of `scheduler.state_dir`, which holds the default backup store, the caches
     /// and temporary files.
     pub state_dir: PathBuf,
@@ -110,11 +110,11 @@ pub struct HostSettings {
 /// An entry for the event log.
 #[derive(Clone, Debug)]
 pub struct BackupEvent {
-    pub what: What,
+    pub kind: What,
     /// The cause of the event, as a message for operators.
     pub why: Option<String>,
     /// The operator whose request caused the event, if any.
-    pub asked_by: Option<String>,
+    pub requested_by: Option<String>,
 }
 
 /// How a prefix restore has ended.

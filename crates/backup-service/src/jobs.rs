@@ -19,7 +19,7 @@ use crate::error::BackupError;
 use parking_lot::Mutex;
 
 /// A job is abandoned once it has made no progress for this multiple of its deadline.
-const ABANDONED_AFTER_DEADLINES: u32 = 6;
+const ABANDON_DEADLINE_MULTIPLIER: u32 = 6;
 /// How long an interrupted backup gets to abort its multipart upload, whose parts would otherwise
 /// stay in the store.
 const CLEANUP_GRACE_PERIOD: Duration = Duration::from_secs(10);
@@ -70,8 +70,8 @@ impl JobKind {
         }
     }
 
-    fn limit(&self) -> Duration {
-        self.deadline() * ABANDONED_AFTER_DEADLINES
+    fn abandon_timeout(&self) -> Duration {
+        self.deadline() * ABANDON_DEADLINE_MULTIPLIER
     }
 }
 
@@ -118,7 +118,7 @@ struct JobState {
 
 #[derive(Debug)]
 struct Activity {
-    progress_at: Instant,
+    last_progress_at: Instant,
     /// How many calls of [`Job::wait_for`] are in progress, in this job and its descendants.
     waits: usize,
 }
@@ -153,7 +153,7 @@ impl Job {
             parent,
             initiator,
             activity: Mutex::new(Activity {
-                progress_at: Instant::now(),
+                last_progress_at: Instant::now(),
                 waits: 0,
             }),
             cancellation: CancellationToken::new(),
@@ -176,14 +176,14 @@ impl Job {
 
     /// Reports progress, which restarts the deadline of this job and of its ancestors, since they
     /// may be waiting for it.
-    pub(crate) fn progress(&self) {
+    pub(crate) fn report_progress(&self) {
         self.record_activity(|_| {});
     }
 
     fn record_activity(&self, change: impl Fn(&mut Activity)) {
         for job in std::iter::successors(Some(self), |job| job.0.parent.as_ref()) {
             let mut activity = job.0.activity.lock();
-            activity.progress_at = Instant::now();
+            activity.last_progress_at = Instant::now();
             change(&mut activity);
         }
     }
@@ -191,16 +191,16 @@ impl Job {
     /// Awaits `future` with this job's deadline suspended. Use this to wait for something that has its
     /// own time limit, such as another job.
     pub(crate) async fn wait_for<F: Future>(&self, future: F) -> F::Output {
-        struct Wait<'a>(&'a Job);
+        struct WaitGuard<'a>(&'a Job);
 
-        impl Drop for Wait<'_> {
+        impl Drop for WaitGuard<'_> {
             fn drop(&mut self) {
                 self.0.record_activity(|activity| activity.waits -= 1);
             }
         }
 
         self.record_activity(|activity| activity.waits += 1);
-        let _wait = Wait(self);
+        let _wait = WaitGuard(self);
         future.await
     }
 
@@ -231,7 +231,7 @@ impl Job {
         if activity.waits > 0 {
             return Duration::ZERO;
         }
-        activity.progress_at.elapsed()
+        activity.last_progress_at.elapsed()
     }
 
     /// Waits until the job is cancelled or abandoned, and returns the corresponding error. Never
@@ -240,7 +240,7 @@ impl Job {
         let Some(kind) = &self.0.kind else {
             return std::future::pending().await;
         };
-        let limit = kind.limit();
+        let limit = kind.abandon_timeout();
         while self.idle_time() < limit {
             let remaining = limit.saturating_sub(self.idle_time());
             if timeout(remaining, self.0.cancellation.cancelled())
@@ -391,7 +391,7 @@ impl Jobs {
             .map(|job| OverdueJob {
                 kind: job.kind.clone(),
                 deadline: job.kind.deadline(),
-                limit: job.kind.limit(),
+                limit: job.kind.abandon_timeout(),
             })
             .collect()
     }
@@ -430,7 +430,7 @@ mod tests {
             owner.spawn(owner.run(JobKind::Retention, &parent, |child| async move {
                 for _ in 0..10 {
                     sleep(4 * MINUTE).await;
-                    child.progress();
+                    child.report_progress();
                 }
                 child.wait_for(sleep(40 * MINUTE)).await;
                 pending::<()>().await;

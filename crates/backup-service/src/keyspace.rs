@@ -46,18 +46,18 @@ pub fn spawn_thread<T: Send + 'static>(
 /// A blocking [`Read`] over the chunks that arrive on a channel. It reports the end of the data
 /// when the channel closes, so only the sender knows whether the data was complete.
 struct ChannelReader {
-    pieces: mpsc::Receiver<Bytes>,
-    piece: Bytes,
+    chunks: mpsc::Receiver<Bytes>,
+    current_chunk: Bytes,
 }
 
 impl Read for ChannelReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        while self.piece.is_empty()
-            && let Some(next) = self.pieces.blocking_recv()
+        while self.current_chunk.is_empty()
+            && let Some(next) = self.chunks.blocking_recv()
         {
-            self.piece = next;
+            self.current_chunk = next;
         }
-        (&mut self.piece).reader().read(into)
+        (&mut self.current_chunk).reader().read(into)
     }
 }
 
@@ -65,7 +65,7 @@ impl Read for ChannelReader {
 pub(crate) struct DatabaseStream<'a> {
     /// The name of the database in messages for operators.
     pub(crate) name: String,
-    pub(crate) bytes: u64,
+    pub(crate) total_bytes: u64,
     pub(crate) is_archive: bool,
     pub(crate) pieces: BoxStream<'a, Result<Bytes, KeyspaceError>>,
 }
@@ -92,12 +92,12 @@ impl KeyReader {
         filter: &ReadFilter,
         job: &Job,
     ) -> Result<(Database, MemberEndpoint), KeyspaceError> {
-        self.keys_from(None, filter, job).await
+        self.read_member_keys(None, filter, job).await
     }
 
     /// Reads the current keys from a snapshot of the member in `pod`, or of the most suitable
     /// healthy member if `pod` is `None`.
-    pub(crate) async fn keys_from(
+    pub(crate) async fn read_member_keys(
         &self,
         pod: Option<SlotName>,
         filter: &ReadFilter,
@@ -110,9 +110,9 @@ impl KeyReader {
         let snapshot = snapshot.map_err(KeyspaceError::NoSnapshot)?;
         let stream = DatabaseStream {
             name: format!("the snapshot of {}", snapshot.source.pod),
-            bytes: snapshot.length,
+            total_bytes: snapshot.length,
             is_archive: false,
-            pieces: snapshot.pieces.map_ok(Bytes::from).err_into().boxed(),
+            pieces: snapshot.chunks.map_ok(Bytes::from).err_into().boxed(),
         };
         Ok((self.read_keys(stream, filter, job).await?, snapshot.source))
     }
@@ -143,9 +143,9 @@ impl KeyReader {
         );
         let mut received = 0;
         while let Some(chunk) = stream.pieces.try_next().await? {
-            job.progress();
+            job.report_progress();
             received += chunk.len() as u64;
-            let percent = (received * 100 / stream.bytes.max(1)).min(100);
+            let percent = (received * 100 / stream.total_bytes.max(1)).min(100);
             job.set_step(format!("reading {}: {percent} %", stream.name));
             if sender.send(chunk).await.is_err() && !stream.is_archive {
                 // The parser has stopped early. Awaiting it below returns the reason.
@@ -174,8 +174,8 @@ pub(crate) fn spawn_parser(
     filter.skips_checksum = true;
     let parsed = spawn_thread(move || {
         let mut data = ChannelReader {
-            pieces,
-            piece: Bytes::new(),
+            chunks: pieces,
+            current_chunk: Bytes::new(),
         };
         let read = if is_archive {
             Database::read(&mut Unpacked::new(data), &filter, &scratch)

@@ -47,7 +47,7 @@ mod verification;
 
 pub use cluster::{
     Cluster, ClusterOrigin, ClusterView, DatabaseUsage, Donors, EtcdSettings, Initiator,
-    Member, MemberEndpoint, MemberSnapshot, MembersView, RequestLimits, RestoreView,
+    Member, MemberEndpoint, MemberSnapshot, MembersView, RequestTimeouts, RestoreView,
     VerificationError, VerificationRequest,
 };
 pub use config::store_url;

@@ -13,7 +13,7 @@ use crate::full::FullBackups;
 use crate::repository::Repository;
 use crate::schedule::BackupSchedule;
 use crate::snapshots::Snapshots;
-use crate::snapshots::resolution::Resolved;
+use crate::snapshots::resolution::ResolvedSnapshot;
 use crate::verification::Verifier;
 
 /// `backup list` lists the continuous backup's segments again if their last listing is older than
@@ -54,7 +54,7 @@ impl Overview {
             .flat_map(|(schedule, next)| schedule.times_after(next));
         let later_at_ms = later_times.take(2).collect();
         let retention = self.repository.dry_run(config.keep);
-        let pins = self.repository.pins().listed(&catalog);
+        let pins = self.repository.pins().for_listed_backups(&catalog);
         let in_use = self.repository.in_use();
         let sandbox_warning = self.repository.sandbox_warning(&catalog);
         let mut notes =
@@ -77,10 +77,10 @@ impl Overview {
             deleted_next.remove("");
             let list = BackupList {
                 store: config.url.clone(),
-                is_own_disk: config.is_own_disk,
+                is_own_disk: config.is_default_store,
                 next_at_ms,
                 later_at_ms,
-                kept: Some(config.kept.to_string()),
+                kept: Some(config.keep_counts.to_string()),
                 recoverable: catalog.ranges(),
                 notes: [catalog.caveats(), notes].concat(),
                 deleted_next: deleted_next.into_iter().collect(),
@@ -110,7 +110,7 @@ impl Overview {
         // Read which backup is being verified before reading the manifest. A verification stores
         // its result before it ends, so this order cannot miss both.
         let being_verified = self.verifier.being_verified();
-        let Resolved {
+        let ResolvedSnapshot {
             manifest,
             skipped,
             notes,
@@ -122,7 +122,7 @@ impl Overview {
             .map_err(|error| self.full.explain_cancelled(error))?;
         let moved = self
             .repository
-            .moved()
+            .moved_store()
             .filter(|moved| moved.cluster_id == manifest.cluster_id);
         let backup = self
             .repository
@@ -134,7 +134,7 @@ impl Overview {
             .repository
             .query(move |catalog| catalog.deletion_cost(&id))
             .await?;
-        let not_verified = self.repository.env.state().not_verified.clone();
+        let not_verified = self.repository.env.state().verification_failure.clone();
         let verification_failure = match not_verified {
             Some((failed_id, failure)) if failed_id == backup.id => Some(failure),
             _ => None,
@@ -153,7 +153,7 @@ impl Overview {
         Ok(Backup {
             is_being_verified: being_verified.as_ref() == Some(&backup.id),
             verification_failure,
-            verified_moment: self.verifier.verified_moment(&backup.id),
+            verified_moment: self.verifier.continuous_comparison_for(&backup.id),
             deletion_cost: deletion_cost.map(|cost| cost.to_string()),
             notes: skip_notes
                 .chain(notes)

@@ -61,7 +61,7 @@ pub(crate) fn before_upgrade(backup: &Manifest, target_id: &str) -> BackupPin {
     }
 }
 
-fn has_ended(pin: &BackupPin, now_ms: u64) -> bool {
+fn has_expired(pin: &BackupPin, now_ms: u64) -> bool {
     pin.ends_at_ms.is_some_and(|end| end <= now_ms)
 }
 
@@ -76,7 +76,7 @@ impl Pins {
         let files = listing.pins.iter().map(|file| &file.pin);
         let mut pins = Pins::default();
         for pin in files.chain(held.unwritten()) {
-            if !has_ended(pin, now_ms) {
+            if !has_expired(pin, now_ms) {
                 let backup_pins = pins.by_backup.entry(pin.backup.clone()).or_default();
                 backup_pins.insert(pin.clone());
             }
@@ -110,7 +110,7 @@ impl Pins {
     }
 
     /// The pins of one backup, as the API shows them.
-    pub(crate) fn of(&self, backup: &Manifest) -> Vec<BackupPin> {
+    pub(crate) fn for_backup(&self, backup: &Manifest) -> Vec<BackupPin> {
         let mut pins =
             Vec::from_iter(self.by_backup.get(&backup.id).cloned().unwrap_or_default());
         for pin in &mut pins {
@@ -122,15 +122,17 @@ impl Pins {
     }
 
     /// Returns the pins of all backups that are in the catalog.
-    pub(crate) fn listed(&self, catalog: &Catalog) -> Vec<BackupPin> {
+    pub(crate) fn for_listed_backups(&self, catalog: &Catalog) -> Vec<BackupPin> {
         let backups = catalog.listing().backups.iter();
-        backups.flat_map(|entry| self.of(&entry.manifest)).collect()
+        backups
+            .flat_map(|entry| self.for_backup(&entry.manifest))
+            .collect()
     }
 }
 
 /// The parts of the planner's state from which pins are derived.
 #[derive(Default)]
-pub(crate) struct PinFacts {
+pub(crate) struct PinInputs {
     /// The IDs of the backups that were made from retained volumes which still exist.
     pub(crate) volume_backups: BTreeSet<String>,
     /// The time of the last adoption, in which a scheduler that had lost its state took over the
@@ -184,17 +186,17 @@ impl HeldPins {
     ///
     /// A pin is kept even if its backup is missing from the catalog, because the store may only be
     /// unavailable for the moment.
-    pub(crate) fn update(&mut self, catalog: &Catalog, inputs: &PinFacts) {
+    pub(crate) fn update(&mut self, catalog: &Catalog, inputs: &PinInputs) {
         self.unwritten.extend(required_pins(catalog, inputs));
         self.volume_backups
             .extend(inputs.volume_backups.iter().cloned());
         self.update_adoption_pins(catalog, inputs.adopted_at_ms);
 
         let written: BTreeSet<&BackupPin> =
-            own_files(catalog).map(|file| &file.pin).collect();
+            own_pin_files(catalog).map(|file| &file.pin).collect();
         let all = written.iter().copied().chain(&self.unwritten).collect();
         let obsolete: BTreeSet<BackupPin> = self
-            .obsolete(all, catalog, inputs)
+            .obsolete_pins(all, catalog, inputs)
             .into_iter()
             .cloned()
             .collect();
@@ -214,11 +216,11 @@ impl HeldPins {
     pub(crate) fn obsolete_files(
         &self,
         catalog: &Catalog,
-        inputs: &PinFacts,
+        inputs: &PinInputs,
     ) -> Vec<PinFile> {
-        let written = own_files(catalog).map(|file| &file.pin).collect();
-        let obsolete = self.obsolete(written, catalog, inputs);
-        own_files(catalog)
+        let written = own_pin_files(catalog).map(|file| &file.pin).collect();
+        let obsolete = self.obsolete_pins(written, catalog, inputs);
+        own_pin_files(catalog)
             .filter(|file| obsolete.contains(&file.pin))
             .cloned()
             .collect()
@@ -226,11 +228,11 @@ impl HeldPins {
 
     /// Returns the elements of `pins` that have expired, that another of these pins supersedes, or
     /// whose retained volume has been deleted.
-    fn obsolete<'a>(
+    fn obsolete_pins<'a>(
         &self,
         pins: BTreeSet<&'a BackupPin>,
         catalog: &Catalog,
-        inputs: &PinFacts,
+        inputs: &PinInputs,
     ) -> BTreeSet<&'a BackupPin> {
         let mut obsolete = BTreeSet::new();
         let mut seen = BTreeSet::new();
@@ -259,7 +261,7 @@ impl HeldPins {
                 | PinReason::Operator
                 | PinReason::Unknown => false,
             };
-            if is_replaced || has_ended(pin, catalog.now_ms()) {
+            if is_replaced || has_expired(pin, catalog.now_ms()) {
                 obsolete.insert(pin);
             }
         }
@@ -283,7 +285,7 @@ impl HeldPins {
         self.of_adoption = pins_after_adoption(catalog, at_ms);
         self.of_adoption.retain(|pin| {
             !written.contains(&(&pin.backup, pin.revision))
-                && !has_ended(pin, catalog.now_ms())
+                && !has_expired(pin, catalog.now_ms())
         });
         let listing = catalog.listing();
         if self.of_adoption.is_empty()
@@ -296,7 +298,7 @@ impl HeldPins {
 }
 
 /// The pin files that this installation has written.
-pub(crate) fn own_files(catalog: &Catalog) -> impl Iterator<Item = &PinFile> {
+pub(crate) fn own_pin_files(catalog: &Catalog) -> impl Iterator<Item = &PinFile> {
     let installation = catalog.installation();
     let files = catalog.listing().pins.iter();
     files.filter(move |file| Some(&file.installation) == installation)
@@ -304,11 +306,11 @@ pub(crate) fn own_files(catalog: &Catalog) -> impl Iterator<Item = &PinFile> {
 
 /// Returns the pins that are currently required by retained volumes and by the warning about lost
 /// keys.
-pub(crate) fn required_pins(catalog: &Catalog, inputs: &PinFacts) -> Vec<BackupPin> {
+pub(crate) fn required_pins(catalog: &Catalog, inputs: &PinInputs) -> Vec<BackupPin> {
     let volumes = inputs.volume_backups.iter();
     let volume_pins =
         volumes.map(|id| BackupPin::new(id, PinReason::RetainedVolume, None));
-    volume_pins.chain(before_key_loss(catalog)).collect()
+    volume_pins.chain(pins_before_key_loss(catalog)).collect()
 }
 
 /// Returns pins for the recovery points that the warning about lost keys recommends for a restore.
@@ -317,7 +319,7 @@ pub(crate) fn required_pins(catalog: &Catalog, inputs: &PinFacts) -> Vec<BackupP
 /// still be missing. These pins therefore last until the end of the next day, and are renewed daily
 /// while the warning lasts. They need an expiry time, or they would remain after the installation
 /// is removed.
-fn before_key_loss(catalog: &Catalog) -> Vec<BackupPin> {
+fn pins_before_key_loss(catalog: &Catalog) -> Vec<BackupPin> {
     let ends_at_ms = Some((catalog.now_ms() / DAY_MS + 2) * DAY_MS);
     let points = catalog.points_before_loss().into_iter();
     let pins = points.map(|point| BackupPin {

@@ -57,10 +57,10 @@ pub(crate) struct PrefixRestore {
     /// The keys of the backup being restored. `None` before the running restore has read them, and
     /// after it has ended.
     backup_keys: watch::Sender<Option<Arc<Database>>>,
-    is_stopped: watch::Sender<bool>,
+    stop_requested: watch::Sender<bool>,
     /// The parent of all jobs of the latest prefix restore. Its current step is shown to the
     /// operator.
-    request: watch::Sender<Job>,
+    root_job: watch::Sender<Job>,
     /// Serializes the requests that begin or stop a prefix restore.
     request_lock: tokio::sync::Mutex<()>,
 }
@@ -80,32 +80,38 @@ impl PrefixRestore {
             full,
 
             backup_keys: watch::Sender::default(),
-            is_stopped: watch::Sender::default(),
+            stop_requested: watch::Sender::default(),
 
-            request: watch::Sender::default(),
+            root_job: watch::Sender::default(),
             request_lock: tokio::sync::Mutex::default(),
         }
     }
 
     async fn save(&self, restore: &PartialRestore) -> Result<(), KeyspaceError> {
         let saved = self.env.host.save_prefix_restore(restore.clone()).await;
-        saved.map_err(KeyspaceError::NotStored)
+        saved.map_err(KeyspaceError::NotPersisted)
     }
 
     /// Updates the progress of the latest prefix restore in memory, without waking the tasks that
     /// wait for state changes.
     pub(crate) fn update_progress(&self, change: impl FnOnce(&mut PartialRestore)) {
-        if let Some(restore) = &mut self.env.state().restore.prefix {
+        if let Some(restore) = &mut self.env.state().restore.prefix_restore {
             change(restore);
         }
     }
 
-    fn set(&self, restore: Option<PartialRestore>) {
-        self.env.update(|state| state.restore.prefix = restore);
+    fn set_latest(&self, restore: Option<PartialRestore>) {
+        self.env
+            .update(|state| state.restore.prefix_restore = restore);
     }
 
-    fn get(&self) -> PartialRestore {
-        self.env.state().restore.prefix.clone().unwrap_or_default()
+    fn latest_or_default(&self) -> PartialRestore {
+        self.env
+            .state()
+            .restore
+            .prefix_restore
+            .clone()
+            .unwrap_or_default()
     }
 
     /// Returns the latest prefix restore, whether it is running or has ended.
@@ -114,10 +120,10 @@ impl PrefixRestore {
     ///
     /// Fails if there has been no prefix restore.
     pub(crate) fn partial_restore(&self) -> Result<PartialRestore, KeyspaceError> {
-        let restore = self.env.state().restore.prefix.clone();
+        let restore = self.env.state().restore.prefix_restore.clone();
         let mut restore = restore.ok_or(KeyspaceError::NoRestore)?;
         if is_running(&restore) {
-            restore.why = Some(self.request.borrow().step()).filter(|it| !it.is_empty());
+            restore.why = Some(self.root_job.borrow().step()).filter(|it| !it.is_empty());
         }
         Ok(restore)
     }
@@ -130,7 +136,7 @@ impl PrefixRestore {
     ) {
         match stored {
             Ok(Some(restore)) if is_running(&restore) => self.spawn_restore(restore),
-            Ok(restore) => self.set(restore),
+            Ok(restore) => self.set_latest(restore),
             Err(why) => self.record_unreadable_restore(&why),
         }
         self.report_result();
@@ -171,7 +177,7 @@ impl PrefixRestore {
             ..PartialRestore::default()
         };
         "unknown".clone_into(&mut failed_restore.order.backup);
-        self.set(Some(failed_restore));
+        self.set_latest(Some(failed_restore));
     }
 
     /// Persists a prefix restore and starts it. Repeating the request of the running restore just
@@ -222,45 +228,51 @@ impl PrefixRestore {
             PartialState::Running => {
                 self.env.state().restore.prefix_stopped_by =
                     Some(requested_by.to_owned());
-                self.is_stopped.send_replace(true);
+                self.stop_requested.send_replace(true);
             }
             PartialState::Failed => {
                 restore.state = PartialState::Stopped;
                 self.save(&restore).await?;
-                self.set(Some(restore));
+                self.set_latest(Some(restore));
             }
         }
         self.announce_request("stop the partial restore".to_owned(), requested_by);
         self.env
-            .wait_until(|state| !state.restore.prefix.as_ref().is_some_and(is_running))
+            .wait_until(|state| {
+                !state
+                    .restore
+                    .prefix_restore
+                    .as_ref()
+                    .is_some_and(is_running)
+            })
             .await;
         self.partial_restore()
     }
 
     fn announce_request(&self, request: String, requested_by: &str) {
         self.env.host.announce(BackupEvent {
-            what: What::OperatorRequest {
+            kind: What::OperatorRequest {
                 request,
                 taken: true,
             },
             why: None,
-            asked_by: Some(requested_by.to_owned()),
+            requested_by: Some(requested_by.to_owned()),
         });
     }
 
     fn spawn_restore(self: &Arc<Self>, restore: PartialRestore) {
-        self.is_stopped.send_replace(false);
+        self.stop_requested.send_replace(false);
         let hold = self.repository.hold(&restore.order.backup);
         self.repository.pin_restore_source(&restore.order.backup);
-        let request = self.env.operator_request(restore.begun_at_ms);
-        self.request.send_replace(request.clone());
-        self.set(Some(restore));
+        let request = self.env.operator_root_job(restore.begun_at_ms);
+        self.root_job.send_replace(request.clone());
+        self.set_latest(Some(restore));
         let this = Arc::clone(self);
-        self.env.jobs.spawn(async move { let mut is_stopped = this.is_stopped.subscribe();
+        self.env.jobs.spawn(async move { let mut is_stopped = this.stop_requested.subscribe();
             let work = catch_panic(
                 this.env
                     .jobs
-                    .run(JobKind::PrefixRestore, &request, |job| this.try_until_written(job)),
+                    .run(JobKind::PrefixRestore, &request, |job| this.write_with_retries(job)),
             );
             let (state, why) = tokio::select! {
                 ended = Box::pin(work) => match ended.unwrap_or_else(|why| Err(why.into())) {
@@ -269,7 +281,7 @@ impl PrefixRestore {
                 },
                 _ = is_stopped.wait_for(|it| *it) => (PartialState::Stopped, None),
             };
-            let before = this.get();
+            let before = this.latest_or_default();
             let ended = PartialRestore {
                 state,
                 why,
@@ -306,11 +318,14 @@ impl PrefixRestore {
         });
     }
 
-    async fn try_until_written(self: &Arc<Self>, job: Job) -> Result<(), KeyspaceError> {
-        let (order, job) = (self.get().order, &job);
+    async fn write_with_retries(self: &Arc<Self>, job: Job) -> Result<(), KeyspaceError> {
+        let (order, job) = (self.latest_or_default().order, &job);
         let (mut backup, mut most_written) = (None, 0);
-        let hold_safety_backup =
-            || self.get().saved_as.map(|id| self.repository.hold(&id));
+        let hold_safety_backup = || {
+            self.latest_or_default()
+                .saved_as
+                .map(|id| self.repository.hold(&id))
+        };
         let mut hold = hold_safety_backup();
         let (mut failing_since, mut failures) = (None, 0);
         loop {
@@ -342,7 +357,7 @@ impl PrefixRestore {
                 }
                 ended => return ended,
             };
-            let written = self.get().keys.writes();
+            let written = self.latest_or_default().keys.writes();
             if written > most_written {
                 (most_written, failing_since, failures) = (written, None, 0);
             }
@@ -376,7 +391,7 @@ impl PrefixRestore {
         self: &Arc<Self>,
         job: &Job,
     ) -> Result<(), KeyspaceError> {
-        let mut restore = self.get();
+        let mut restore = self.latest_or_default();
         if restore.saved_as.is_some() {
             return Ok(());
         }
@@ -385,20 +400,24 @@ impl PrefixRestore {
         if let Some(why) = &self.env.view().members.snapshot_obstacle {
             return Err(KeyspaceError::NoSnapshot(why.clone()));
         }
-        self.request
+        self.root_job
             .borrow()
             .set_step("saving the current data as a backup");
-        let restored = format!("{} {}", BackupKind::OF_A_PREFIX, restore.order.backup);
+        let restored = format!(
+            "{} {}",
+            BackupKind::PARTIAL_RESTORE_MARKER,
+            restore.order.backup
+        );
         let request = BackupRequest::safety(&restored, job);
         // The safety backup runs to completion even if the restore is stopped.
         let safety_backup =
             async { self.full.submit_when_idle(request).await?.result().await };
         let safety_backup = safety_backup
             .await
-            .map_err(KeyspaceError::NotSaved)?
+            .map_err(KeyspaceError::SafetyBackupFailed)?
             .manifest;
         if safety_backup.revision < restore.order.revision {
-            return Err(KeyspaceError::Ahead(
+            return Err(KeyspaceError::FutureRevision(
                 restore.order.revision,
                 safety_backup.revision,
             ));
@@ -421,7 +440,7 @@ impl PrefixRestore {
             // If the result is never persisted, the next scheduler runs the restore again. That is
             // safe, because no key is written twice.
             warn!(%why, "the end of the partial restore is not stored");
-            self.request.borrow().set_step(why.to_string());
+            self.root_job.borrow().set_step(why.to_string());
             sleep(BACKOFF.delay(1)).await;
         }
         let id = ended.order.backup.clone();
@@ -430,7 +449,7 @@ impl PrefixRestore {
         self.env
             .announce(What::PartialRestoreEnded { id }, Some(how));
         self.backup_keys.send_replace(None);
-        self.set(Some(ended));
+        self.set_latest(Some(ended));
         self.report_result();
     }
 }
@@ -445,7 +464,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (options, store) = (samples::options_in(directory.path()), Arc::default());
         let scheduler =
-            || samples::backups_with(&options, samples::healthy_view(), &store);
+            || samples::backups_with_state(&options, samples::healthy_view(), &store);
         let (first, next) = (scheduler(), scheduler());
         // Hold the key reader's lock in both schedulers, so that neither can read the backup and
         // the restore stays running.
@@ -469,8 +488,8 @@ mod tests {
 
         next.resume_prefix_restore(Ok(store.prefix_restore.read()));
         assert!(
-            next.repository.in_use().is_restored("1")
-                && !next.repository.in_use().is_restored("2")
+            next.repository.in_use().is_being_restored("1")
+                && !next.repository.in_use().is_being_restored("2")
         );
         assert!(is_running(&next.facts().prefix_restore.unwrap()));
 
@@ -481,7 +500,7 @@ mod tests {
             "{result:?}"
         );
         assert_eq!(stopped.state, PartialState::Stopped);
-        assert!(!next.repository.in_use().is_restored("1"));
+        assert!(!next.repository.in_use().is_being_restored("1"));
         let last = scheduler();
         last.resume_prefix_restore(Ok(store.prefix_restore.read()));
         assert_eq!(last.prefix_restore.partial_restore().unwrap(), stopped);

@@ -168,7 +168,7 @@ fn durability(
     if env.sandbox_machine.is_none() || *url != default_store_url(env.disk.state_dir()) {
         return Durability::Durable;
     }
-    let pins = repository.pins().of(backup);
+    let pins = repository.pins().for_backup(backup);
     let has_pin = pins.iter().any(|pin| pin.reason == PinReason::SafetyBackup);
     // During a fetch, the backup counts as pinned, because its pin file may arrive after it.
     Durability::Sandbox {
@@ -193,7 +193,7 @@ mod tests {
         write(&repository.store().await.unwrap(), 0, Manifest::default()).await;
         let id = repository.manifests().await.remove(0).id;
         let ids = || slice::from_ref(&id).iter();
-        let proof = backups.proof(ids()).unwrap();
+        let proof = backups.listing_proof(ids()).unwrap();
         assert_eq!(
             proof.statuses()[&id],
             BackupStatus::Restorable(Durability::Durable)
@@ -204,7 +204,7 @@ mod tests {
         std::fs::write(&store, "").unwrap();
         repository.list().await.unwrap_err();
         assert!(repository.catalog().get(&id).is_some());
-        assert_eq!(backups.proof(ids()), None);
+        assert_eq!(backups.listing_proof(ids()), None);
         let checks = backups.statuses(ids());
         assert!(matches!(checks[&id], BackupStatus::Unconfirmed(_)));
     }

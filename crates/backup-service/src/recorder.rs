@@ -42,7 +42,7 @@ pub(crate) struct Recorder {
 
     /// The time up to which all changes are in the store. While this channel has receivers, the
     /// recorder stores segments without waiting until they are due.
-    stored_ms: watch::Sender<u64>,
+    stored_until_ms: watch::Sender<u64>,
 }
 
 /// What the recorder of the continuous backup is doing.
@@ -64,7 +64,7 @@ impl Recorder {
             env: Arc::clone(&repository.env),
             repository,
 
-            stored_ms: watch::Sender::default(),
+            stored_until_ms: watch::Sender::default(),
         }
     }
 
@@ -82,7 +82,7 @@ impl Recorder {
 
     /// Returns how long the continuous backup has been enabled in this scheduler process for the
     /// current store and cluster, or `None` if it is disabled or the cluster is stopped.
-    pub(crate) fn enabled_for(&self) -> Option<Duration> {
+    pub(crate) fn enabled_duration(&self) -> Option<Duration> {
         let config = self.env.config();
         let store_and_cluster = [config.url.clone(), self.env.cluster_id()];
         // A stopped cluster counts as disabled, because it has no writes that the backup could
@@ -109,22 +109,24 @@ impl Recorder {
     /// `max_wait`.
     pub(crate) async fn flush_changes(&self, max_wait: Duration) {
         if self.repository.config().options.continuous {
-            let (now, mut stored) = (self.env.now_ms(), self.stored_ms.subscribe());
+            let (now, mut stored) = (self.env.now_ms(), self.stored_until_ms.subscribe());
             let _ = timeout(max_wait, stored.wait_for(|it| *it >= now)).await;
         }
     }
 
     /// Stores the buffered changes before the scheduler stops or switches to another store. An
     /// unresponsive store causes only a short delay.
-    pub(crate) async fn flush_before_leaving(&self) {
+    pub(crate) async fn final_flush(&self) {
         if matches!(self.status(), RecorderStatus::Stopped(_)) {
             return;
         }
         let began_ms = self.env.now_ms();
         self.flush_changes(FINAL_WRITE_TIMEOUT).await;
-        if *self.stored_ms.borrow() < began_ms {
+        if *self.stored_until_ms.borrow() < began_ms {
             let catalog = self.repository.catalog();
-            let end = catalog.timeline(&self.env.cluster_id(), View::Stored).end();
+            let end = catalog
+                .timeline(&self.env.cluster_id(), View::Stored)
+                .resume_position();
             warn!(
                 last_stored_revision = end.map(|end| end.revision),
                 "the newest changes could not be written to the backup store"
@@ -136,7 +138,7 @@ impl Recorder {
     /// memory as a whole. The limit is large enough for any put that etcd accepts.
     fn max_change_bytes(&self) -> usize {
         let request = self.env.view().etcd.max_request_bytes;
-        buffer::SEGMENT_BYTES.max(request as usize + (1 << 20))
+        buffer::MAX_SEGMENT_BYTES.max(request as usize + (1 << 20))
     }
 
     pub(crate) fn announce_gap(&self, why: &str) {
@@ -147,7 +149,9 @@ impl Recorder {
 
 /// Returns why the continuous backup needs a new full backup, as a machine-readable code and as
 /// text for a message.
-pub(crate) fn describe_due(reason: FullBackupReason) -> (&'static str, &'static str) {
+pub(crate) fn describe_full_backup_reason(
+    reason: FullBackupReason,
+) -> (&'static str, &'static str) {
     match reason {
         FullBackupReason::Uncovered => {
             ("uncovered", "no full backup leads to the current changes")
@@ -168,7 +172,7 @@ pub(crate) fn describe_due(reason: FullBackupReason) -> (&'static str, &'static 
     }
 }
 
-pub(crate) fn auth_of(status: AuthStatus) -> Auth {
+pub(crate) fn auth_from_status(status: AuthStatus) -> Auth {
     Auth {
         is_enabled: status.is_enabled,
         revision: status.revision,

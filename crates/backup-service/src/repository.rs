@@ -47,7 +47,7 @@ const CACHE_DIRECTORY: &str = "derived";
 
 /// How many timelines the history keeps. Older timelines are known only from the manifests of their
 /// backups.
-const HISTORY_LENGTH: usize = 100;
+const MAX_HISTORY_TIMELINES: usize = 100;
 
 /// The kinds of store access that are serialized. Each value has its own lock.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,7 +72,7 @@ impl Repository {
     pub(crate) fn new(env: Arc<Environment>) -> Self {
         let cache = std::fs::read(env.disk.state_dir().join(MANIFEST_CACHE_FILE));
         Repository {
-            manifests: Arc::new(ManifestCache::read(&cache.unwrap_or_default())),
+            manifests: Arc::new(ManifestCache::from_json(&cache.unwrap_or_default())),
             locks: KeyedLock::default(),
             pin_added: Notify::new(),
             env,
@@ -124,8 +124,8 @@ impl Repository {
             state
                 .inventory
                 .apply(Input::StoreChanged(new.url.clone()), now_ms);
-            state.moved = None;
-            state.expected = Default::default();
+            state.moved_store = None;
+            state.expected_backups = Default::default();
             state.recorder = Default::default();
             state.verification.comparison = None;
         }
@@ -154,7 +154,7 @@ impl Repository {
             is_adopted: view.adopted_at_ms.is_some(),
             is_serving: view.members.is_any_healthy,
             history: state.history.clone(),
-            keys: state.keys.clone(),
+            encryption_key_ids: state.encryption_key_ids.clone(),
             etcd_version: view
                 .etcd
                 .version
@@ -190,7 +190,7 @@ impl Repository {
         let mut state = self.state();
         if !is_recorded(&state) {
             state.history.extend(new);
-            let excess = state.history.len().saturating_sub(HISTORY_LENGTH);
+            let excess = state.history.len().saturating_sub(MAX_HISTORY_TIMELINES);
             state.history.drain(..excess);
         }
     }
@@ -206,16 +206,16 @@ impl Repository {
     /// Opens the current backup store. The store is opened again for each use, so that changed
     /// credentials take effect without a restart.
     pub(crate) async fn store(&self) -> Result<Store, BackupError> {
-        self.store_with(self.settings().await?).await
+        self.open_store_with(self.settings().await?).await
     }
 
-    async fn store_with(
+    async fn open_store_with(
         &self,
         settings: Vec<(String, String)>,
     ) -> Result<Store, BackupError> {
         let open = |url: &str| self.open_fenced(url, settings.clone());
         let mut store = open(&self.config().url)?.knowing(&self.manifests);
-        self.state().keys = store.key_ids();
+        self.state().encryption_key_ids = store.key_ids();
         let (has_backups, earlier_urls) = {
             let stores = self.stores();
             (
@@ -224,7 +224,7 @@ impl Repository {
             )
         };
         if let Some(directory) = store.directory()
-            && self.config().is_own_disk
+            && self.config().is_default_store
         {
             let created = DirBuilder::new()
                 .recursive(true)
@@ -244,9 +244,11 @@ impl Repository {
         store = self.with_sandboxes(store, &settings);
         // The directory of the snapshot cache exists only while it holds a snapshot, so a failure
         // to open it is ignored.
-        Ok(Store::open(&self.cache_url(), settings, &self.env.service)
-            .into_iter()
-            .fold(store, Store::with_cache))
+        Ok(
+            Store::open(&self.cache_url(), settings, &self.env.service_name)
+                .into_iter()
+                .fold(store, Store::with_cache),
+        )
     }
 
     /// Opens a store that accepts writes only while this scheduler holds its lock.
@@ -256,7 +258,7 @@ impl Repository {
         settings: Vec<(String, String)>,
     ) -> Result<Store, StoreError> {
         let host = Arc::clone(&self.env.host);
-        let store = host.wrap_store(Store::open(url, settings, &self.env.service)?);
+        let store = host.wrap_store(Store::open(url, settings, &self.env.service_name)?);
         Ok(store.fenced(move || {
             if host.holds_lock() {
                 return Ok(());
@@ -273,7 +275,8 @@ impl Repository {
             credentials::read(self.env.host.secrets(), config.credentials.as_deref())
                 .await;
         let opened = read.map_err(StoreError::Setting).and_then(|settings| {
-            let store = Store::open(&config.url, settings.clone(), &self.env.service)?;
+            let store =
+                Store::open(&config.url, settings.clone(), &self.env.service_name)?;
             Ok((encryption::lacks_key(&store, &settings), settings))
         });
 
@@ -293,7 +296,7 @@ impl Repository {
             .any(|(name, _)| name == "AGE_SECRET_KEY");
         let (read, failure) = match opened {
             Ok((true, _)) if had_key => {
-                let error = StoreError::Setting(encryption::missing_key());
+                let error = StoreError::Setting(encryption::missing_key_message());
                 (Err(format!("{from}: {error}")), Some(error))
             }
             Ok((_, settings)) => (Ok(settings), None),
@@ -334,13 +337,13 @@ impl Repository {
 
     /// Returns the current manifest of the full backup `id` from the store. For `latest`, the
     /// result may be a backup with a repairable defect, such as a missing encryption key.
-    pub(crate) async fn find_full(
+    pub(crate) async fn find_full_backup(
         self: &Arc<Self>,
         store: &Store,
         id: &str,
     ) -> Result<Manifest, BackupError> {
         if let Some(entry) = self.catalog().get(id)
-            && let Some(found) = store.read_again(&entry.manifest).await?
+            && let Some(found) = store.reload_manifest(&entry.manifest).await?
         {
             return Ok(self.state().inventory.with_unwritten_edits(found));
         }
@@ -354,19 +357,21 @@ impl Repository {
                 .clone());
         }
         let found = self.catalog().get(id).map(|entry| entry.manifest.clone());
-        found.ok_or_else(|| self.explain_unknown(BackupError::Unknown(id.to_owned())))
+        found.ok_or_else(|| {
+            self.explain_unknown_backup(BackupError::Unknown(id.to_owned()))
+        })
     }
 
     /// Records a backup that has just been written.
     pub(crate) fn add(&self, manifest: Manifest) {
-        self.state().last_written = Some(manifest.archive_sha256.clone());
+        self.state().last_written_sha256 = Some(manifest.archive_sha256.clone());
         self.add_to_inventory(manifest);
     }
 
     fn add_to_inventory(&self, manifest: Manifest) {
         let id = manifest.id.clone();
         self.apply(Input::Edited(Edit::Added(Box::new(manifest))));
-        self.state().expected.add(&id);
+        self.state().expected_backups.add(&id);
         self.stores()
             .note(&self.config().url, StoreContent::Backups, self.env.now_ms());
     }

@@ -105,7 +105,7 @@ impl RestoreChecker {
             }
             _ => id.to_owned(),
         };
-        job.wait_for(self.repository.fetch_first(id)).await;
+        job.wait_for(self.repository.fetch_with_priority(id)).await;
         let current = self.env.current_revision().await;
         let announce = |manifest: &Manifest| announce(self.candidate(manifest, current));
         // The members would stage the backup in vain if they are to get a copy of it that rejects earlier JWTs.
@@ -180,14 +180,14 @@ impl RestoreChecker {
         job.wait_for(self.repository.list()).await.ok()?;
         let resolved = self.snapshots.resolve_listed(id).await.ok()?;
         let has_users = resolved.point.base.auth.is_none_or(|auth| auth.is_enabled);
-        let manifest = self.snapshots.find_listed(id, job).await.ok()?;
+        let manifest = self.snapshots.find_or_build_listed(id, job).await.ok()?;
         let at_most = Contents {
             live_bytes: manifest.database_bytes,
             has_users,
             ..Contents::default()
         };
         let is_usable = resolved.skipped.is_empty()
-            && self.repository.moved().is_none()
+            && self.repository.moved_store().is_none()
             && self.repository.catalog().defect(&manifest).is_none()
             && self
                 .validate(&manifest.etcd_version, Some(&at_most))
@@ -378,7 +378,7 @@ impl RestoreChecker {
         let is_latest = matches!(backup_id::parse(id), Some((LATEST, None, _)));
         if let Some(moved) = self
             .repository
-            .moved()
+            .moved_store()
             .filter(|moved| is_latest && moved.cluster_id == manifest.cluster_id)
         {
             let why = format!(
@@ -459,8 +459,8 @@ impl RestoreChecker {
         let mut attempts = 0..self.repository.catalog().listing().backups.len();
         loop {
             let read = async {
-                job.wait_for(self.repository.fetch_first(id)).await;
-                let manifest = self.snapshots.find_listed(id, job).await?;
+                job.wait_for(self.repository.fetch_with_priority(id)).await;
+                let manifest = self.snapshots.find_or_build_listed(id, job).await?;
                 announce(&manifest);
                 let (scan, keys) = if reads_keys {
                     let (scan, keys) =

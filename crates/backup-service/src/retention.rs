@@ -27,14 +27,14 @@ const DELETE_CONCURRENCY: usize = 8;
 pub(crate) struct Retention {
     repository: Arc<Repository>,
     /// One lock for each store URL, so that only one retention run works on a store at a time.
-    runs: KeyedLock<String>,
+    run_locks: KeyedLock<String>,
 }
 
 impl Retention {
     pub(crate) fn new(repository: Arc<Repository>) -> Self {
         Retention {
             repository,
-            runs: KeyedLock::default(),
+            run_locks: KeyedLock::default(),
         }
     }
 
@@ -60,7 +60,7 @@ impl Retention {
     /// Runs retention after the new `backup`. The newest verified backup is kept until `backup` is
     /// verified too, so a second run follows that verification.
     pub(crate) async fn delete_displaced_by(&self, backup: &Manifest, parent: &Job) {
-        self.delete_old(Trigger::of(backup), parent).await;
+        self.delete_expired(Trigger::of(backup), parent).await;
         self.state().awaited_backup = Some(backup.id.clone());
     }
 
@@ -81,15 +81,16 @@ impl Retention {
         let trigger = Trigger::of(backup);
         if !self.decide_expired(trigger).deletes_nothing() {
             let retention = Arc::clone(self);
-            let run = async move { retention.delete_old(trigger, &Job::default()).await };
+            let run =
+                async move { retention.delete_expired(trigger, &Job::default()).await };
             self.repository.env.jobs.spawn(run);
         }
     }
 
     /// Deletes the expired backups and segments that a new backup with this trigger is allowed to
     /// displace.
-    pub(crate) async fn delete_old(&self, trigger: Trigger, parent: &Job) {
-        let deletion = |job| catch_panic(self.try_delete_old(trigger, job));
+    pub(crate) async fn delete_expired(&self, trigger: Trigger, parent: &Job) {
+        let deletion = |job| catch_panic(self.try_delete_expired(trigger, job));
         match self
             .repository
             .env
@@ -113,7 +114,7 @@ impl Retention {
 
     /// Performs one retention run. Returns the errors of individual deletions in `Ok`, and `Err` if
     /// the store cannot be opened or listed.
-    async fn try_delete_old(
+    async fn try_delete_expired(
         &self,
         trigger: Trigger,
         job: Job,
@@ -121,7 +122,7 @@ impl Retention {
         let job = &job;
         let url = self.repository.config().url.clone();
         let has_store_changed = || self.repository.config().url != url;
-        let _guard = job.wait_for(self.runs.lock(url.clone())).await;
+        let _guard = job.wait_for(self.run_locks.lock(url.clone())).await;
         let config = self.repository.config();
         let store = &self.repository.store().await?;
         job.wait_for(self.repository.list()).await?;
@@ -131,7 +132,7 @@ impl Retention {
         if has_store_changed() {
             return Ok(Vec::new());
         }
-        let reason = &format!("the retention keeps {}", config.kept);
+        let reason = &format!("the retention keeps {}", config.keep_counts);
         let deletions =
             stream::iter(decision.backups_to_delete).map(|permit| async move {
                 let in_use = self.repository.in_use();
@@ -143,7 +144,7 @@ impl Retention {
                 {
                     self.delete_backup(store, permit, reason).await?;
                 }
-                job.progress();
+                job.report_progress();
                 Ok(())
             });
         let mut results: Vec<_> = deletions
@@ -157,7 +158,8 @@ impl Retention {
         let mut unfinished_uploads_seen_at =
             self.state().unfinished_uploads_seen_at.clone();
         let mut unfinished_uploads = self.repository.take_unfinished_uploads();
-        unfinished_uploads.retain(|upload| catalog.manages(upload.cluster_id()));
+        unfinished_uploads
+            .retain(|upload| catalog.retention_applies_to(upload.cluster_id()));
         for deleted in store
             .delete_unfinished_uploads(
                 &unfinished_uploads,
@@ -167,8 +169,10 @@ impl Retention {
             .await
         {
             match deleted {
-                Ok(_) => self
-                    .report("(incomplete)", "its upload broke off more than a day ago"),
+                Ok(_) => self.announce_deletion(
+                    "(incomplete)",
+                    "its upload broke off more than a day ago",
+                ),
                 Err(error) => results.push(Err(error.into())),
             }
         }
@@ -185,7 +189,7 @@ impl Retention {
     }
 
     async fn remove_empty_folders(&self, store: &Store, url: &str) {
-        if self.state().tidied_store.as_deref() == Some(url) {
+        if self.state().store_without_empty_folders.as_deref() == Some(url) {
             return;
         }
         match store
@@ -193,7 +197,7 @@ impl Retention {
             .await
         {
             Ok(true) => {}
-            Ok(false) => self.state().tidied_store = Some(url.to_owned()),
+            Ok(false) => self.state().store_without_empty_folders = Some(url.to_owned()),
             Err(error) => {
                 warn!(%error, "cannot remove the empty folders of deleted backups")
             }
@@ -202,7 +206,7 @@ impl Retention {
 
     pub(crate) async fn delete(&self, id: &str) -> Result<Backup, BackupError> {
         let store = self.repository.store().await?;
-        let manifest = self.repository.find_full(&store, id).await?;
+        let manifest = self.repository.find_full_backup(&store, id).await?;
         let deletion_cost = self
             .repository
             .catalog()
@@ -262,12 +266,12 @@ impl Retention {
         let id = permit.manifest().id.clone();
         info!(id, reason, "deleting a backup");
         if self.repository.delete_backup(store, permit).await? {
-            self.report(&id, reason);
+            self.announce_deletion(&id, reason);
         }
         Ok(())
     }
 
-    fn report(&self, id: &str, reason: &str) {
+    fn announce_deletion(&self, id: &str, reason: &str) {
         self.repository.env.announce(
             What::BackupDeleted { id: id.to_owned() },
             Some(reason.to_owned()),

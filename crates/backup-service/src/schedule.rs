@@ -10,9 +10,9 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use crate::attempt_counter::AttemptCounter;
-use crate::decision::{BackupTrigger, Requests, TakeRequests};
+use crate::decision::{BackupReason, Requests, TakeRequests};
 use crate::full::{BackupRequest, FullBackups};
-use crate::recorder::{Recorder, describe_due};
+use crate::recorder::{Recorder, describe_full_backup_reason};
 use crate::repository::Repository;
 
 use crate::config::Config;
@@ -140,18 +140,18 @@ impl BackupSchedule {
     /// Returns the time until the next decision.
     fn start_due(self: &Arc<Self>) -> Duration {
         let decision = self.repository.decide(Requests {
-            take: self.take_requests(),
+            new_backup: self.take_requests(),
             verify: self.verifier.requests(),
             ..Requests::default()
         });
         // A start fails if an operator's request was quicker. The next decision knows of that.
         match decision.take {
-            Some(BackupTrigger::Scheduled) => self.start_scheduled(),
-            Some(BackupTrigger::ForContinuous(due)) => self.start_for_continuous(due),
+            Some(BackupReason::Scheduled) => self.start_scheduled(),
+            Some(BackupReason::ForContinuous(due)) => self.start_for_continuous(due),
             None => {}
         }
-        if let Some(manifest) = &decision.verify {
-            let _ = self.verifier.verify(manifest);
+        if let Some(manifest) = &decision.backup_to_verify {
+            let _ = self.verifier.start_automatic_verification(manifest);
         }
         self.full.retention.run_after_verification();
         if decision.is_continuous_settled {
@@ -166,7 +166,7 @@ impl BackupSchedule {
     /// `None` while a backup is in progress, the cluster is stopped, or a restore is about to replace the data and saves it by itself.
     fn take_requests(&self) -> Option<TakeRequests> {
         let view = self.env.view();
-        if self.full.is_running() || view.prepares_restore() || view.is_stopped {
+        if self.full.is_running() || view.is_preparing_restore() || view.is_stopped {
             return None;
         }
         let has_source = self.env.view().members.snapshot_obstacle.is_none();
@@ -180,20 +180,21 @@ impl BackupSchedule {
             state.skipped_at_ms = None;
         }
         Some(TakeRequests {
-            scheduled_at_ms: scheduled_at_ms.filter(|_| !state.is_scheduled_running),
+            scheduled_at_ms: scheduled_at_ms
+                .filter(|_| !state.is_scheduled_backup_running),
             scheduled_failures: state.scheduled_failures.attempts(),
-            continuous,
+            continuous_auth: continuous,
             continuous_attempts: state.continuous_attempts.attempts(),
         })
     }
 
     fn start_scheduled(self: &Arc<Self>) {
-        self.state().is_scheduled_running = true;
+        self.state().is_scheduled_backup_running = true;
         let schedule = Arc::clone(self);
         self.env.jobs.spawn(async move {
             let result = catch_panic(schedule.take_scheduled()).await;
             let mut state = schedule.state();
-            state.is_scheduled_running = false;
+            state.is_scheduled_backup_running = false;
             match result {
                 Ok(()) => state.scheduled_failures = AttemptCounter::default(),
                 // An operator's request was quicker. The next decision knows of that.
@@ -238,7 +239,7 @@ impl BackupSchedule {
             ..BackupRequest::regular("the continuous backup")
         };
         if self.full.submit(request).is_ok() {
-            let (code, reason) = describe_due(due);
+            let (code, reason) = describe_full_backup_reason(due);
             self.env.announce(
                 What::BackupDue {
                     code: code.to_owned(),
@@ -280,7 +281,7 @@ impl BackupSchedule {
         };
         if age.is_none_or(|age| age >= interval) || !opens.await {
             repository.list().await?;
-            repository.forward_earlier_stores().await;
+            repository.write_missing_forwarding_notes().await;
         }
         // The previous scheduler may not have got to its verification.
         if age.is_none() {
@@ -303,7 +304,7 @@ impl BackupSchedule {
         let _ = self.refresh().await;
         let pause = self.start_due();
         let started = std::time::Instant::now();
-        while self.state().is_scheduled_running {
+        while self.state().is_scheduled_backup_running {
             assert!(
                 started.elapsed() < REFRESH_INTERVAL,
                 "the backup does not end"

@@ -52,7 +52,7 @@ pub struct BackupService {
     pub(crate) restore: RestoreChecker,
     pub(crate) prefix_restore: Arc<PrefixRestore>,
     /// Serializes changes of the backup options.
-    reconfiguring: tokio::sync::Mutex<()>,
+    reconfigure_lock: tokio::sync::Mutex<()>,
 }
 
 /// A background task of the backup service that never finishes. The host runs each of these tasks,
@@ -154,7 +154,7 @@ impl BackupService {
                 full.clone(),
             )),
             usage: Arc::new(UsageMeter::new(keys.clone())),
-            reconfiguring: tokio::sync::Mutex::default(),
+            reconfigure_lock: tokio::sync::Mutex::default(),
             env,
             keys,
             repository,
@@ -176,7 +176,7 @@ impl BackupService {
         );
         match task {
             BackgroundTask::State => {
-                tokio::join!(self.follow_timelines(), self.keep_persisted());
+                tokio::join!(self.record_new_timelines(), self.persist_periodically());
             }
             BackgroundTask::Listing => Box::pin(schedule.keep_listed()).await,
             BackgroundTask::Pins => Box::pin(repository.maintain_pin_files()).await,
@@ -190,7 +190,7 @@ impl BackupService {
         }
     }
 
-    async fn follow_timelines(&self) {
+    async fn record_new_timelines(&self) {
         loop {
             let view = self.env.view();
             self.repository.record_timeline();
@@ -198,7 +198,7 @@ impl BackupService {
         }
     }
 
-    async fn keep_persisted(&self) {
+    async fn persist_periodically(&self) {
         loop {
             sleep(SAVE_INTERVAL).await;
             self.env.persist().await;
@@ -211,7 +211,7 @@ impl BackupService {
         self.full.report_interrupted_backup(&catalog);
         let sandbox_warning = self.repository.sandbox_warning(&catalog);
         let (recorder, recording_for) =
-            (self.recorder.status(), self.recorder.enabled_for());
+            (self.recorder.status(), self.recorder.enabled_duration());
         let (timetable, prefix_restore) = (
             self.schedule.timetable(),
             self.prefix_restore.partial_restore().ok(),
@@ -228,16 +228,16 @@ impl BackupService {
                 .extend(comparison.error.clone().map(Warning::ContinuousNotVerified));
         }
         worker_warnings.extend(state.retention.warning.clone());
-        worker_warnings.extend(state.expected.warning());
+        worker_warnings.extend(state.expected_backups.warning());
         worker_warnings.extend(sandbox_warning);
         BackupFacts {
             catalog,
             attempt: state.attempt.backup.clone(),
-            being_verified: state.verification.running.clone(),
+            being_verified: state.verification.being_verified.clone(),
             recorder,
             prefix_restore,
             overdue_jobs: self.env.jobs.overdue(),
-            moved: state.moved.clone(),
+            moved_store: state.moved_store.clone(),
             credentials_error: state.credentials.error.clone(),
             comparison_error: state.comparison_error.clone(),
             is_fetching,
@@ -246,8 +246,8 @@ impl BackupService {
             config,
             cluster: self.env.view(),
             timetable,
-            not_verified: state.not_verified.clone(),
-            recording_for,
+            verification_failure: state.verification_failure.clone(),
+            continuous_enabled_duration: recording_for,
             auth: state.recorder.auth,
             worker_warnings,
         }
@@ -291,15 +291,15 @@ impl BackupService {
     /// buffered changes of the continuous backup, and a forwarding note that points to the new
     /// store.
     pub async fn reconfigure(&self, options: &BackupOptions, given: &GivenOptions) {
-        let _guard = self.reconfiguring.lock().await;
+        let _guard = self.reconfigure_lock.lock().await;
         let old = self.env.config();
         if old.matches_options(options, given) {
             return;
         }
         if old.options.store != options.store {
             tokio::join!(
-                self.recorder.flush_before_leaving(),
-                self.repository.forward_to(options)
+                self.recorder.final_flush(),
+                self.repository.write_forwarding_note_for(options)
             );
         }
         self.repository.reconfigure(options, given);
@@ -327,7 +327,7 @@ impl BackupService {
     /// Stores the buffered changes of the continuous backup and persists the state. Call this
     /// before the process exits.
     pub async fn shut_down(&self) {
-        self.recorder.flush_before_leaving().await;
+        self.recorder.final_flush().await;
         self.env.persist().await;
     }
 }

@@ -26,7 +26,7 @@ use futures_util::{StreamExt, TryStreamExt};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use self::resolution::Resolved;
+use self::resolution::ResolvedSnapshot;
 use crate::environment::Environment;
 use crate::error::{BackupError, KeyspaceError};
 use crate::jobs::Job;
@@ -37,26 +37,26 @@ use parking_lot::{Mutex, MutexGuard};
 
 /// How many built snapshots are cached. A diff of two recovery points needs two.
 const MAX_CACHED_SNAPSHOTS: usize = 2;
-const EXPIRES_AFTER: Duration = Duration::from_secs(3600);
+const CACHE_TTL: Duration = Duration::from_secs(3600);
 
 /// How many times building a recovery point is attempted. Each attempt marks the damaged file that
 /// it finds, so the next attempt uses other files or reports the gap.
-const ATTEMPTS: usize = 4;
+const MAX_BUILD_ATTEMPTS: usize = 4;
 
 #[derive(Default)]
 pub(crate) struct Cache {
     /// The cached snapshots with the time of their last use, least recently used first.
     built: Mutex<Vec<(Manifest, Instant)>>,
-    building: tokio::sync::Mutex<()>,
+    build_lock: tokio::sync::Mutex<()>,
 }
 
 impl Cache {
-    fn built(&self) -> MutexGuard<'_, Vec<(Manifest, Instant)>> {
+    fn entries(&self) -> MutexGuard<'_, Vec<(Manifest, Instant)>> {
         self.built.lock()
     }
 
     fn get(&self, id: &str) -> Option<Manifest> {
-        let mut built = self.built();
+        let mut built = self.entries();
         let at = built.iter().position(|it| it.0.id == id)?;
         let (manifest, _) = built.remove(at);
         built.push((manifest.clone(), Instant::now()));
@@ -69,7 +69,7 @@ pub(crate) struct Snapshots {
     pub(crate) repository: Arc<Repository>,
     recorder: Arc<Recorder>,
     pub(crate) keys: Arc<KeyReader>,
-    derived: Cache,
+    cache: Cache,
 }
 
 impl Snapshots {
@@ -83,33 +83,33 @@ impl Snapshots {
             repository,
             recorder,
             keys,
-            derived: Cache::default(),
+            cache: Cache::default(),
         }
     }
 
     /// Resolves `id` to a manifest whose archive exists, and builds the archive first if necessary.
     /// The build continues even if the caller's future is dropped.
-    pub(crate) async fn find(
+    pub(crate) async fn find_or_build(
         self: &Arc<Self>,
         id: &str,
         job: &Job,
     ) -> Result<Manifest, BackupError> {
-        job.wait_for(self.repository.fetch_first(id)).await;
-        self.list_for(id).await?;
-        self.find_listed(id, job).await
+        job.wait_for(self.repository.fetch_with_priority(id)).await;
+        self.list_if_needed(id).await?;
+        self.find_or_build_listed(id, job).await
     }
 
-    /// Like [`Self::find`], but without listing the store, for a caller that has just listed it.
-    pub(crate) async fn find_listed(
+    /// Like [`Self::find_or_build`], but without listing the store, for a caller that has just listed it.
+    pub(crate) async fn find_or_build_listed(
         self: &Arc<Self>,
         id: &str,
         job: &Job,
     ) -> Result<Manifest, BackupError> {
-        let mut attempts = 1..ATTEMPTS;
+        let mut attempts = 1..MAX_BUILD_ATTEMPTS;
         loop {
             let resolved = self.resolve_listed(id).await?;
             let has_alternatives = backup_id::is_recovery_point(&resolved.manifest.id);
-            match Box::pin(self.derive(resolved, job.clone())).await {
+            match Box::pin(self.build_if_needed(resolved, job.clone())).await {
                 Err(BackupError::DamagedSegment { .. } | BackupError::Damaged { .. })
                     if has_alternatives && attempts.next().is_some() => {}
                 found => return found,
@@ -121,15 +121,15 @@ impl Snapshots {
     /// longer available are evicted first.
     fn cached(&self, id: &str) -> Option<Manifest> {
         let catalog = self.repository.catalog();
-        self.derived
-            .built()
+        self.cache
+            .entries()
             .retain(|(built, _)| catalog.defect(built) != Some(Defect::MissingKey));
-        self.derived.get(id)
+        self.cache.get(id)
     }
 
-    async fn derive(
+    async fn build_if_needed(
         self: &Arc<Self>,
-        inputs: Resolved,
+        inputs: ResolvedSnapshot,
         job: Job,
     ) -> Result<Manifest, BackupError> {
         let (this, unbuilt_manifest) = (Arc::clone(self), inputs.manifest.clone());
@@ -139,8 +139,8 @@ impl Snapshots {
             return Ok(unbuilt_manifest);
         }
         let built = tokio::task::spawn_blocking(move || {
-            let _guard = this.derived.building.blocking_lock();
-            match this.derived.get(&unbuilt_manifest.id) {
+            let _guard = this.cache.build_lock.blocking_lock();
+            match this.cache.get(&unbuilt_manifest.id) {
                 Some(cached) => Ok(cached),
                 None => this.build(&inputs, unbuilt_manifest, &job),
             }
@@ -153,12 +153,12 @@ impl Snapshots {
     /// more.
     pub(crate) async fn expire_snapshot_cache(&self) {
         self.expire_saved_users().await;
-        let Ok(_guard) = self.derived.building.try_lock() else {
+        let Ok(_guard) = self.cache.build_lock.try_lock() else {
             return;
         };
         let is_empty = {
-            let mut built = self.derived.built();
-            if built.iter().all(|(_, used)| used.elapsed() > EXPIRES_AFTER) {
+            let mut built = self.cache.entries();
+            if built.iter().all(|(_, used)| used.elapsed() > CACHE_TTL) {
                 built.clear();
             }
             built.is_empty()
@@ -172,7 +172,7 @@ impl Snapshots {
     /// thread.
     fn build(
         &self,
-        inputs: &Resolved,
+        inputs: &ResolvedSnapshot,
         mut unbuilt_manifest: Manifest,
         job: &Job,
     ) -> Result<Manifest, BackupError> {
@@ -180,7 +180,12 @@ impl Snapshots {
         self.check_cache_space(base.database_bytes)?;
         let store = runtime.block_on(self.repository.store())?;
         let changes = if backup_id::is_recovery_point(&unbuilt_manifest.id) {
-            Some(runtime.block_on(self.changes(&store, base, &inputs.point, job))?)
+            Some(runtime.block_on(self.read_change_log(
+                &store,
+                base,
+                &inputs.point,
+                job,
+            ))?)
         } else {
             None
         };
@@ -202,7 +207,7 @@ impl Snapshots {
         .map_err(StoreError::from)?;
         let manifest = runtime.block_on(pack(&store, unbuilt_manifest, file, job))?;
         let evicted = {
-            let mut built = self.derived.built();
+            let mut built = self.cache.entries();
             built.push((manifest.clone(), Instant::now()));
             (built.len() > MAX_CACHED_SNAPSHOTS).then(|| built.remove(0).0)
         };
@@ -225,7 +230,7 @@ impl Snapshots {
             .check_space(&self.repository.cache_directory(), needed)
     }
 
-    async fn changes(
+    async fn read_change_log(
         &self,
         store: &Store,
         base: &Manifest,
@@ -234,13 +239,13 @@ impl Snapshots {
     ) -> Result<ChangeLog, BackupError> {
         let log = ChangeLog::new(point.revision, &self.env.disk.scratch);
         let mut log = log.map_err(StoreError::from)?;
-        let mut batches = pin!(self.repository.batches(
+        let mut batches = pin!(self.repository.read_batches(
             store,
             &base.cluster_id,
             point.segments.clone()
         ));
         while let Some((_, batch)) = batches.next().await {
-            job.progress();
+            job.report_progress();
             log.add(batch?).map_err(StoreError::from)?;
             self.check_cache_space(base.database_bytes + log.bytes())?;
         }
@@ -260,8 +265,8 @@ impl Snapshots {
         job: &Job,
     ) -> Result<(Manifest, BoxStream<'static, Result<Bytes, StoreError>>), BackupError>
     {
-        let manifest = self.find(id, job).await?;
-        let chunks = self.repository.read(&manifest, offset).await?;
+        let manifest = self.find_or_build(id, job).await?;
+        let chunks = self.repository.read_archive(&manifest, offset).await?;
         Ok((manifest, chunks))
     }
 
@@ -270,7 +275,7 @@ impl Snapshots {
     /// # Errors
     ///
     /// Fails if the backup does not exist or cannot be read.
-    pub(crate) async fn keys_of(
+    pub(crate) async fn read_backup_keys(
         self: &Arc<Self>,
         id: &str,
         filter: &ReadFilter,
@@ -284,7 +289,7 @@ impl Snapshots {
         let (manifest, chunks) = self.read(id, 0, job).await?;
         let stream = DatabaseStream {
             name: format!("backup {}", manifest.id),
-            bytes: manifest.archive_bytes,
+            total_bytes: manifest.archive_bytes,
             is_archive: true,
             pieces: chunks.map_err(|why| BackupError::from(why).into()).boxed(),
         };
@@ -308,7 +313,7 @@ async fn pack(
         vec![0; 256 << 10],
     );
     while let length @ 1.. = file.read(&mut chunk)? {
-        job.progress();
+        job.report_progress();
         sum.update(&chunk[..length]);
         writing.put(&chunk[..length]).await?;
     }

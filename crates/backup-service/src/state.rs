@@ -43,16 +43,16 @@ pub(crate) struct State {
     /// starts a new timeline.
     pub(crate) history: Vec<TimelineInfo>,
     /// The encryption keys with which the store was last opened.
-    pub(crate) keys: Vec<KeyId>,
+    pub(crate) encryption_key_ids: Vec<KeyId>,
     pub(crate) last_listing: Option<LastListing>,
     pub(crate) segments_listed_at: Option<Instant>,
     /// The unfinished uploads that the last listing found: temporary archives without a manifest.
     pub(crate) unfinished_uploads: Vec<UnfinishedUpload>,
-    pub(crate) expected: ExpectedBackups,
+    pub(crate) expected_backups: ExpectedBackups,
     /// The URLs of the former stores in which this scheduler has left a forwarding note that points
     /// to the next store.
-    pub(crate) forwarded: BTreeSet<String>,
-    pub(crate) moved: Option<MovedStore>,
+    pub(crate) forwarded_stores: BTreeSet<String>,
+    pub(crate) moved_store: Option<MovedStore>,
     /// The IDs of the safety backups that this scheduler has begun to delete, so that they are not
     /// reported as lost.
     pub(crate) deleted_safety_backups: BTreeSet<String>,
@@ -64,14 +64,14 @@ pub(crate) struct State {
     pub(crate) holds: Vec<Weak<str>>,
     /// The ID of the backup whose verification failed most recently, and a description of the
     /// failure.
-    pub(crate) not_verified: Option<(String, String)>,
+    pub(crate) verification_failure: Option<(String, String)>,
     /// The checksum of the last archive that this scheduler has written. The snapshot inside that
     /// archive was checked during the write, and need not be checked again.
-    pub(crate) last_written: Option<String>,
-    pub(crate) attempt: Attempt,
+    pub(crate) last_written_sha256: Option<String>,
+    pub(crate) attempt: BackupAttempt,
     /// The uploads from volumes that were stored but could not be read back, each with its backup
     /// ID.
-    pub(crate) unread_uploads: Vec<(UploadOrigin, String)>,
+    pub(crate) unchecked_uploads: Vec<(UploadOrigin, String)>,
     pub(crate) recorder: RecorderState,
     pub(crate) verification: VerificationState,
     pub(crate) schedule: ScheduleState,
@@ -130,7 +130,7 @@ pub(crate) struct LastListing {
 pub struct MovedStore {
     pub(crate) cluster_id: String,
     /// The URL of the other store, without its password.
-    pub(crate) to: String,
+    pub(crate) new_store_url: String,
 }
 
 impl fmt::Display for MovedStore {
@@ -138,14 +138,14 @@ impl fmt::Display for MovedStore {
         write!(
             formatter,
             "NEWER BACKUPS ARE IN ANOTHER STORE, to which the service had changed. To get its newest data, first set backup.store={}, in the options file or with `update start --set`",
-            self.to.escape_debug()
+            self.new_store_url.escape_debug()
         )
     }
 }
 
 /// The full backup that is in progress, or the last one if it has failed.
 #[derive(Default)]
-pub(crate) struct Attempt {
+pub(crate) struct BackupAttempt {
     pub(crate) backup: Option<Backup>,
     /// When the last backup began, in milliseconds since 1970.
     pub(crate) begun_at_ms: u64,
@@ -154,10 +154,10 @@ pub(crate) struct Attempt {
     pub(crate) interrupted: Option<Backup>,
     /// The manifest of the backup in progress, set as soon as it may have been written to the
     /// store.
-    pub(crate) committed: Option<Manifest>,
+    pub(crate) written_manifest: Option<Manifest>,
     /// The ID of the last cancelled backup, so that a client that is still polling it learns of the
     /// cancellation.
-    pub(crate) cancelled: Option<String>,
+    pub(crate) cancelled_id: Option<String>,
     pub(crate) preemption: Preemption,
 }
 
@@ -184,7 +184,7 @@ pub(crate) struct UploadOrigin {
 #[derive(Default)]
 pub(crate) struct VerificationState {
     /// The ID of the backup that is being verified.
-    pub(crate) running: Option<String>,
+    pub(crate) being_verified: Option<String>,
     /// The result of the last comparison of the continuous backup with the live cluster, with the
     /// ID of the backup whose verification included that comparison.
     pub(crate) comparison: Option<(String, VerifiedMoment)>,
@@ -199,7 +199,7 @@ pub(crate) struct VerificationState {
 pub(crate) struct ScheduleState {
     /// Whether a scheduled backup is running, including the retention run after it. This keeps
     /// scheduled backups from piling up behind a slow store.
-    pub(crate) is_scheduled_running: bool,
+    pub(crate) is_scheduled_backup_running: bool,
     pub(crate) scheduled_failures: AttemptCounter,
     pub(crate) continuous_attempts: AttemptCounter,
     /// The ID of the cluster to which `continuous_attempts` applies.
@@ -216,7 +216,7 @@ pub(crate) struct RetentionState {
     pub(crate) unfinished_uploads_seen_at: BTreeMap<String, u64>,
     /// The URL of the last store that was found free of the empty folders which earlier releases
     /// left behind. That store is not scanned for them again.
-    pub(crate) tidied_store: Option<String>,
+    pub(crate) store_without_empty_folders: Option<String>,
     /// The ID of the new backup whose verification will trigger a second retention run.
     pub(crate) awaited_backup: Option<String>,
     /// The warning about the deletions that failed in the last retention run.
@@ -226,12 +226,12 @@ pub(crate) struct RetentionState {
 #[derive(Default)]
 pub(crate) struct RestoreState {
     /// The newest prefix restore.
-    pub(crate) prefix: Option<PartialRestore>,
+    pub(crate) prefix_restore: Option<PartialRestore>,
     /// The operator who most recently stopped a prefix restore.
     pub(crate) prefix_stopped_by: Option<String>,
     /// The timestamps that identify the files of saved etcd users which this scheduler has written
     /// or read for a restore.
-    pub(crate) saved_users: BTreeSet<u64>,
+    pub(crate) saved_user_timestamps: BTreeSet<u64>,
     /// Whether a cluster is being restored from a snapshot that the scheduler has not read, so that
     /// its users are not known yet.
     pub(crate) is_source_unread: bool,

@@ -47,14 +47,14 @@ use crate::{
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-struct Service {
+struct TestService {
     backups: Instance,
     options: Options,
     view: watch::Sender<Arc<ClusterView>>,
     _state: TempDir,
 }
 
-fn url(store: &TempDir) -> Option<String> {
+fn file_url(store: &TempDir) -> Option<String> {
     Some(format!("file://{}", store.path().display()))
 }
 
@@ -62,18 +62,18 @@ fn milliseconds(duration: Duration) -> u64 {
     duration.as_millis().try_into().unwrap()
 }
 
-impl Service {
+impl TestService {
     /// Creates a service whose clock starts `age` after `samples::NOW_MS`.
     async fn new(etcd: &Etcd, store: &TempDir, age: Duration) -> Self {
         let wall_clock_ms = samples::NOW_MS + milliseconds(age);
         let view = watch::Sender::new(Arc::new(
-            samples::view_on(etcd, etcd.port, wall_clock_ms).await,
+            samples::view_of_etcd(etcd, etcd.port, wall_clock_ms).await,
         ));
         let state = tempfile::tempdir().unwrap();
         let mut options = samples::options_in(state.path());
         let backup = &mut options.backup;
         (backup.store, backup.schedule, backup.verify) =
-            (url(store), "3600".into(), true);
+            (file_url(store), "3600".into(), true);
         (
             backup.keep_last,
             backup.keep_hourly,
@@ -83,7 +83,7 @@ impl Service {
         ) = (2, 0, 0, 0, 0);
 
         let host = StandInHost::new(Clock::starting_at(wall_clock_ms), &Arc::default());
-        Service {
+        TestService {
             backups: Instance::start(&options, &view, host),
             options,
             view,
@@ -93,13 +93,13 @@ impl Service {
 
     /// Simulates a restart: replaces the service with a new one that uses the current `options`.
     /// `prepare` can modify the new host first.
-    fn start_again(&mut self, prepare: impl FnOnce(&mut StandInHost)) {
+    fn restart(&mut self, prepare: impl FnOnce(&mut StandInHost)) {
         let mut host = StandInHost::new(self.backups.host.clock, &Arc::default());
         prepare(&mut host);
         self.backups = Instance::start(&self.options, &self.view, host);
     }
 
-    fn ids(&self) -> Vec<String> {
+    fn backup_ids(&self) -> Vec<String> {
         let catalog = self.backups.repository.catalog();
         catalog
             .listing()
@@ -111,18 +111,18 @@ impl Service {
 
     async fn report_verification(&self, result: &Verified) {
         let backups = &self.backups;
-        until("a verification", || {
-            backups.cluster.verification().is_some()
+        poll_until("a verification", || {
+            backups.cluster.pending_verification().is_some()
         })
         .await;
         backups.cluster.end_verification(result.clone());
-        until("its end", || backups.verifier.being_verified().is_none()).await;
+        poll_until("its end", || backups.verifier.being_verified().is_none()).await;
     }
 }
 
 /// Polls in real time until `condition` returns `true`, while tokio's clock is paused. Panics after a
 /// minute.
-async fn until(description: &str, condition: impl Fn() -> bool) {
+async fn poll_until(description: &str, condition: impl Fn() -> bool) {
     let started = std::time::Instant::now();
     while !condition() {
         assert!(
@@ -139,7 +139,7 @@ async fn until(description: &str, condition: impl Fn() -> bool) {
 #[tokio::test]
 async fn backups_are_taken_verified_and_deleted_hour_by_hour() {
     let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
-    let service = Service::new(&etcd, &store, Duration::ZERO).await;
+    let service = TestService::new(&etcd, &store, Duration::ZERO).await;
     let backups = &service.backups;
     // Keep a blocking task running, so that tokio does not auto-advance the paused clock while the
     // test waits for etcd.
@@ -167,23 +167,23 @@ async fn backups_are_taken_verified_and_deleted_hour_by_hour() {
         advance(60 * MINUTE).await;
         backups.schedule.take_if_due().await;
         service.report_verification(result).await;
-        taken.extend(service.ids().pop());
+        taken.extend(service.backup_ids().pop());
         assert_eq!(
             backups.facts().is_newest_verified(),
             Some(*result == intact)
         );
         assert!(
             kept.iter()
-                .all(|number| service.ids().contains(&taken[*number])),
+                .all(|number| service.backup_ids().contains(&taken[*number])),
             "{kept:?} of {taken:?}: {:?}",
-            service.ids()
+            service.backup_ids()
         );
 
         backups.schedule.take_if_due().await;
-        assert_eq!(service.ids().last(), taken.last(), "none is due");
+        assert_eq!(service.backup_ids().last(), taken.last(), "none is due");
     }
     // Bad backups do not count against `keep_last`.
-    assert_eq!(service.ids(), taken[2..]);
+    assert_eq!(service.backup_ids(), taken[2..]);
     assert_eq!(backups.warnings(), [""; 0]);
 }
 
@@ -191,17 +191,17 @@ async fn backups_are_taken_verified_and_deleted_hour_by_hour() {
 async fn a_rebuild_from_the_former_store_learns_where_the_backups_went() {
     let (former, next) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (lost_etcd, new_etcd) = tokio::join!(Etcd::start("lost"), Etcd::start("new"));
-    let mut lost = Service::new(&lost_etcd, &former, Duration::ZERO).await;
+    let mut lost = TestService::new(&lost_etcd, &former, Duration::ZERO).await;
     lost.backups.create_before_upgrade("t").await.unwrap();
-    let last = lost.ids().pop().unwrap();
-    lost.options.backup.store = url(&next);
+    let last = lost.backup_ids().pop().unwrap();
+    lost.options.backup.store = file_url(&next);
     lost.backups
         .reconfigure(&lost.options.backup, &Default::default())
         .await;
     lost.backups.backup_list().await.unwrap();
-    assert_eq!(lost.backups.facts().moved, None);
+    assert_eq!(lost.backups.facts().moved_store, None);
 
-    let service = Service::new(&new_etcd, &former, 60 * MINUTE).await;
+    let service = TestService::new(&new_etcd, &former, 60 * MINUTE).await;
     let rebuilt = &service.backups;
     let refusal = rebuilt
         .restore
@@ -209,8 +209,8 @@ async fn a_rebuild_from_the_former_store_learns_where_the_backups_went() {
         .await
         .unwrap_err()
         .to_string();
-    assert!(refusal.contains(&url(&next).unwrap()), "{refusal}");
-    assert!(rebuilt.facts().moved.is_some());
+    assert!(refusal.contains(&file_url(&next).unwrap()), "{refusal}");
+    assert!(rebuilt.facts().moved_store.is_some());
     assert!(rebuilt.show(LATEST).await.unwrap().skips_recoverable_data);
     assert!(!rebuilt.show(&last).await.unwrap().skips_recoverable_data);
 }
@@ -224,7 +224,7 @@ async fn a_backup_whose_io_never_returns_is_overdue_and_then_cancelled_or_abando
         let backup = reservation.backup.clone();
         let copy = backups.full.supervise(reservation, |_, job| async move {
             sleep(4 * MINUTE).await;
-            job.progress();
+            job.report_progress();
             pending().await
         });
         let operator = async {
@@ -272,6 +272,6 @@ async fn a_failed_round_is_reported() {
         .compare_members(vec![etcd_launch::SlotName::of(0)])
         .await;
     assert_eq!(backups.facts().comparison_error, Some(round.unwrap_err()));
-    backups.forget_comparison();
+    backups.clear_comparison_error();
     assert_eq!(backups.facts().comparison_error, None);
 }

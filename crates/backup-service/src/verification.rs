@@ -80,8 +80,8 @@ impl Verifier {
         id: &str,
     ) -> Result<Backup, BackupError> {
         let store = self.repository.store().await?;
-        let manifest = self.repository.find_full(&store, id).await?;
-        self.start(&manifest, Necessity::Required)?;
+        let manifest = self.repository.find_full_backup(&store, id).await?;
+        self.spawn_verification(&manifest, Necessity::Required)?;
         Ok(Backup {
             is_being_verified: true,
             ..self.repository.describe(manifest, &store)
@@ -90,7 +90,7 @@ impl Verifier {
 
     /// Starts to verify a backup in the background. The first attempt for a backup from the default
     /// schedule is optional: it is dropped if no agent has capacity.
-    pub(crate) fn verify(
+    pub(crate) fn start_automatic_verification(
         self: &Arc<Self>,
         manifest: &Manifest,
     ) -> Result<(), BackupError> {
@@ -100,22 +100,22 @@ impl Verifier {
             .as_ref()
             .is_some_and(|(id, _)| *id == manifest.id);
         if Trigger::of(manifest) == Trigger::DefaultSchedule && !is_retry {
-            return self.start(manifest, Necessity::Optional);
+            return self.spawn_verification(manifest, Necessity::Optional);
         }
-        self.start(manifest, Necessity::Required)
+        self.spawn_verification(manifest, Necessity::Required)
     }
 
-    fn start(
+    fn spawn_verification(
         self: &Arc<Self>,
         manifest: &Manifest,
         necessity: Necessity,
     ) -> Result<(), BackupError> {
         let retry = {
             let mut state = self.state();
-            if let Some(other) = &state.running {
+            if let Some(other) = &state.being_verified {
                 return Err(BackupError::BeingVerified(other.clone()));
             }
-            state.running = Some(manifest.id.clone());
+            state.being_verified = Some(manifest.id.clone());
             state.new_backup.take_if(|id| *id == manifest.id);
             state.retry.take_if(|(id, _)| *id == manifest.id)
         };
@@ -155,9 +155,9 @@ impl Verifier {
             this.env.notify();
             this.env.persist().await;
             // Mark the verification as finished only after its result has been persisted.
-            this.state().running = None;
+            this.state().being_verified = None;
             // A backup that was taken in the meantime may be waiting for its own verification.
-            this.start_due();
+            this.start_due_verification();
         });
         Ok(())
     }
@@ -165,9 +165,9 @@ impl Verifier {
     /// If `backup.verify` is on, queues a new backup for verification. The verification starts as
     /// soon as no other is running.
     pub(crate) fn add_new_backup(self: &Arc<Self>, manifest: &Manifest) {
-        if self.repository.config().verifies {
+        if self.repository.config().verifies_new_backups {
             self.state().new_backup = Some(manifest.id.clone());
-            self.start_due();
+            self.start_due_verification();
         }
     }
 
@@ -175,11 +175,11 @@ impl Verifier {
     /// verification is running.
     pub(crate) fn requests(&self) -> Option<VerifyRequests> {
         let state = self.state();
-        if state.running.is_some() {
+        if state.being_verified.is_some() {
             return None;
         }
         let new_backup = match &state.new_backup {
-            Some(id) if self.repository.config().verifies => Some(id.clone()),
+            Some(id) if self.repository.config().verifies_new_backups => Some(id.clone()),
             _ => None,
         };
         Some(VerifyRequests {
@@ -191,20 +191,20 @@ impl Verifier {
         })
     }
 
-    fn start_due(self: &Arc<Self>) {
+    fn start_due_verification(self: &Arc<Self>) {
         let requests = Requests {
             verify: self.requests(),
             ..Requests::default()
         };
-        if let Some(manifest) = self.repository.decide(requests).verify
-            && let Err(why) = self.verify(&manifest)
+        if let Some(manifest) = self.repository.decide(requests).backup_to_verify
+            && let Err(why) = self.start_automatic_verification(&manifest)
         {
             info!(id = manifest.id, %why, "the backup is not verified yet");
         }
     }
 
     pub(crate) fn being_verified(&self) -> Option<String> {
-        self.state().running.clone()
+        self.state().being_verified.clone()
     }
 
     /// Runs the verification task, waits for its result, and records the result in the manifest.
@@ -225,11 +225,11 @@ impl Verifier {
                 backup: manifest.id.clone(),
                 revision: manifest.revision,
                 database_bytes: manifest.database_bytes,
-                start_within: agent_timeout,
+                start_timeout: agent_timeout,
             }))
             .await;
         let error = match result {
-            Ok(Verified::Restored(seen)) => compare(&manifest, &seen).err(),
+            Ok(Verified::Restored(seen)) => compare_with_manifest(&manifest, &seen).err(),
             Ok(Verified::Damaged { why }) => Some(why),
             // If the archive is damaged, the agent sees only a download that ends early. So check
             // the archive here, which records any damage as the result.
@@ -255,7 +255,7 @@ impl Verifier {
 
 /// Checks that the restored data matches what the manifest recorded from the member: the revision,
 /// the key count and the hash. The error describes the difference.
-fn compare(manifest: &Manifest, restored: &DataSeen) -> Result<(), String> {
+fn compare_with_manifest(manifest: &Manifest, restored: &DataSeen) -> Result<(), String> {
     if restored.revision < manifest.revision {
         return Err(format!(
             "its data ends at revision {}, and not at {}",
@@ -329,9 +329,10 @@ impl Verifier {
         let catalog = self.repository.catalog();
         let timeline = catalog.timeline(cluster_id, View::Restorable);
         let mut bases = timeline.bases.iter().rev().take(2);
-        let base = bases.rfind(|it| timeline.chain(it.revision, revision).is_some());
+        let base =
+            bases.rfind(|it| timeline.segment_chain(it.revision, revision).is_some());
         let id = Point::Revision(revision).id(base.map_or(LATEST, |it| &it.id));
-        let rebuilt = self.snapshots.keys_of(&id, &filter, &job).await?;
+        let rebuilt = self.snapshots.read_backup_keys(&id, &filter, &job).await?;
         let wrong_ttls = self.recorder.count_wrong_ttls(&leases, &rebuilt).await;
         let actual = spawn_thread(move || Ok(rebuilt.digest(rebuilt.revision)?)).await?;
         let differing = if actual != expected {
@@ -347,7 +348,7 @@ impl Verifier {
         Ok((revision, Some(difference)))
     }
 
-    pub(crate) fn verified_moment(&self, id: &str) -> Option<VerifiedMoment> {
+    pub(crate) fn continuous_comparison_for(&self, id: &str) -> Option<VerifiedMoment> {
         let (backup, result) = self.state().comparison.clone()?;
         (backup == id).then_some(result)
     }
@@ -376,7 +377,9 @@ mod tests {
                 revision,
                 content: Some(content(actual)),
             };
-            let difference = compare(&manifest, &seen).err().unwrap_or_default();
+            let difference = compare_with_manifest(&manifest, &seen)
+                .err()
+                .unwrap_or_default();
             assert_eq!(difference, expected);
         };
         check((3, 9, 1), 8, "");

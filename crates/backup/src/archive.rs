@@ -52,14 +52,14 @@ impl Packer {
     pub fn pack(&mut self, piece: &[u8]) -> io::Result<Vec<u8>> {
         self.packed += piece.len() as u64;
         self.gzip.write(piece)?;
-        Ok(self.gzip.take())
+        Ok(self.gzip.take_output())
     }
 
     /// Replaces the next piece with what is ready of the archive, without a new buffer.
     pub(crate) fn pack_in_place(&mut self, piece: &mut Vec<u8>) -> io::Result<()> {
         self.packed += piece.len() as u64;
         self.gzip.write(piece)?;
-        self.gzip.take_into(piece);
+        self.gzip.take_output_into(piece);
         Ok(())
     }
 

@@ -26,8 +26,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use ancestry::{Cluster, Origin, TimelineInfo};
-pub use coverage::{LostCoverage, utc};
-pub use resolution::{Latest, Located, ResolveError};
+pub use coverage::{LostCoverage, format_utc};
+pub use resolution::{Latest, LocatedRange, ResolveError};
 pub use types::{
     BackupId, BackupKind, Defect, Entry, KeyId, Location, RecoveryPoint, Target,
     TimelineId, Trigger,
@@ -113,7 +113,7 @@ pub struct Service {
     pub history: Vec<TimelineInfo>,
     /// The IDs of the configured encryption keys. All keys are used for decryption, and the last
     /// key for encryption.
-    pub keys: Vec<KeyId>,
+    pub encryption_key_ids: Vec<KeyId>,
     /// The etcd version of the members. Empty if unknown.
     pub etcd_version: String,
 }
@@ -129,10 +129,10 @@ pub struct Policy {
     pub window_ms: u64,
     /// Whether the store is the default store on the scheduler's own disk, which is small and not
     /// shared with other installations.
-    pub is_own_disk: bool,
+    pub is_default_store: bool,
     /// The cluster IDs in `backup.take_over`. Retention may delete the backups of these clusters
     /// too.
-    pub taken_over: Vec<String>,
+    pub taken_over_clusters: Vec<String>,
 }
 
 /// Selects which of the undamaged backups and segments a query considers.
@@ -150,7 +150,7 @@ pub enum View {
 pub struct Catalog {
     /// The listing as it was given, including the placeholders for backups without a usable
     /// manifest.
-    source: Listing,
+    listing_with_placeholders: Listing,
     /// The listing without placeholders. Most queries cannot use a placeholder, since its revision,
     /// kind and encryption key are unknown.
     listing: Listing,
@@ -160,7 +160,7 @@ pub struct Catalog {
     timelines: BTreeMap<TimelineId, ancestry::TimelineSpan>,
     /// The segments that a configured key can decrypt. Only timelines that also have undecryptable
     /// segments have an entry.
-    decryptable: Segments,
+    decryptable_segments: Segments,
 }
 
 impl Catalog {
@@ -191,8 +191,8 @@ impl Catalog {
             .collect();
         Catalog {
             timelines: ancestry::spans(&listing, &service, now_ms),
-            decryptable,
-            source,
+            decryptable_segments: decryptable,
+            listing_with_placeholders: source,
             listing,
             service,
             policy,
@@ -202,12 +202,12 @@ impl Catalog {
 
     /// Returns a copy of the catalog with a hypothetical change applied to its inputs.
     #[must_use]
-    pub fn with(
+    pub fn with_change(
         &self,
         change: impl FnOnce(&mut Listing, &mut Service, &mut Policy),
     ) -> Self {
         let Catalog {
-            source: mut listing,
+            listing_with_placeholders: mut listing,
             mut service,
             mut policy,
             now_ms,
@@ -224,7 +224,7 @@ impl Catalog {
         reason = "callers also need the placeholders"
     )]
     pub fn listing(&self) -> &Listing {
-        &self.source
+        &self.listing_with_placeholders
     }
 
     /// Returns the time that the catalog treats as the present, in milliseconds since 1970.
@@ -236,7 +236,7 @@ impl Catalog {
     /// Whether the backups go to the default store, because `backup.store` is not set.
     #[must_use]
     pub fn is_default_store(&self) -> bool {
-        self.policy.is_own_disk
+        self.policy.is_default_store
     }
 
     /// Whether `backup.continuous` is on.
@@ -249,7 +249,10 @@ impl Catalog {
     /// manifest.
     #[must_use]
     pub fn get(&self, id: &str) -> Option<&Entry> {
-        self.source.backups.iter().find(|entry| *entry.id == *id)
+        self.listing_with_placeholders
+            .backups
+            .iter()
+            .find(|entry| *entry.id == *id)
     }
 
     /// Returns why a backup cannot be restored now, or `None` if it can.
@@ -289,12 +292,12 @@ impl Catalog {
     pub fn timeline(&self, id: &str, view: View) -> Timeline<'_> {
         let bases = self
             .backups_of(id)
-            .filter(|entry| entry.is_base() && self.includes(view, entry));
+            .filter(|entry| entry.is_base() && self.is_in_view(view, entry));
         let mut bases: Vec<_> = bases.map(|entry| &entry.manifest).collect();
         bases.sort_by_key(|base| (base.revision, base.begun_at_ms));
         let all_segments = self.listing.segments.get(id);
         let segments = match view {
-            View::Restorable => self.decryptable.get(id).or(all_segments),
+            View::Restorable => self.decryptable_segments.get(id).or(all_segments),
             View::Stored => all_segments,
         };
         Timeline {
@@ -311,7 +314,7 @@ impl Catalog {
             .filter(move |entry| entry.timeline.as_deref() == Some(timeline))
     }
 
-    fn includes(&self, view: View, entry: &Entry) -> bool {
+    fn is_in_view(&self, view: View, entry: &Entry) -> bool {
         match view {
             View::Restorable => self.defect(&entry.manifest).is_none(),
             View::Stored => entry.is_intact(),
@@ -329,7 +332,7 @@ impl Service {
     fn has_key(&self, is_encrypted: bool, key_id: Option<KeyId>) -> bool {
         !is_encrypted
             || self
-                .keys
+                .encryption_key_ids
                 .iter()
                 .any(|key| key_id.is_none_or(|needed| needed == *key))
     }

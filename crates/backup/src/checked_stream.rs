@@ -8,11 +8,14 @@ use futures_util::{StreamExt, TryStreamExt};
 
 use crate::{Manifest, StoreError};
 
-type Pieces<Chunk> = BoxStream<'static, Result<Chunk, StoreError>>;
+type ChunkStream<Chunk> = BoxStream<'static, Result<Chunk, StoreError>>;
 
 /// Wraps the stream of an archive so that it fails if the size or the SHA-256 checksum differs from
 /// the manifest. The last chunk is yielded only after both checks have passed.
-pub(crate) fn checked(archive: Pieces<Bytes>, manifest: &Manifest) -> Pieces<Bytes> {
+pub(crate) fn verified_stream(
+    archive: ChunkStream<Bytes>,
+    manifest: &Manifest,
+) -> ChunkStream<Bytes> {
     let start = (
         archive,
         Context::new(&SHA256),
@@ -41,15 +44,15 @@ pub(crate) fn checked(archive: Pieces<Bytes>, manifest: &Manifest) -> Pieces<Byt
             Ok(Some((chunk, (archive, digest, bytes_left, expected))))
         },
     );
-    hold_back_end(chunks.boxed())
+    hold_back_last_chunk(chunks.boxed())
 }
 
 /// Delays each chunk until the next chunk or the end of the stream has arrived without an error. So
 /// a reader that knows the total length never receives all bytes of a stream that fails, and cannot
 /// mistake it for a success.
-pub fn hold_back_end<Chunk: AsRef<[u8]> + Send + 'static>(
-    chunks: Pieces<Chunk>,
-) -> Pieces<Chunk> {
+pub fn hold_back_last_chunk<Chunk: AsRef<[u8]> + Send + 'static>(
+    chunks: ChunkStream<Chunk>,
+) -> ChunkStream<Chunk> {
     let chunks = chunks
         .try_filter(|chunk| std::future::ready(!chunk.as_ref().is_empty()))
         .fuse();

@@ -26,9 +26,9 @@ pub(crate) struct Encoder {
     output: Vec<u8>,
     /// How many blocks to write uncompressed after the next block that turns out to be
     /// incompressible.
-    to_store_next: u32,
+    next_stored_run_blocks: u32,
     /// How many blocks of the current uncompressed run remain to be written.
-    to_store: u32,
+    stored_blocks_left: u32,
 }
 
 impl Encoder {
@@ -40,8 +40,8 @@ impl Encoder {
             crc: Crc::new(),
             block: Vec::with_capacity(BLOCK_BYTES),
             output: HEADER.to_vec(),
-            to_store_next: 1,
-            to_store: 0,
+            next_stored_run_blocks: 1,
+            stored_blocks_left: 0,
         }
     }
 
@@ -61,7 +61,7 @@ impl Encoder {
 
     /// Takes the output that has been produced so far. The returned vector has no spare capacity,
     /// because an upload holds thousands of them in memory.
-    pub(crate) fn take(&mut self) -> Vec<u8> {
+    pub(crate) fn take_output(&mut self) -> Vec<u8> {
         let ready = self.output.clone();
         self.output.clear();
         ready
@@ -69,7 +69,7 @@ impl Encoder {
 
     /// Swaps the output that has been produced so far into `buffer`, and reuses the old allocation
     /// of `buffer` for further output.
-    pub(crate) fn take_into(&mut self, buffer: &mut Vec<u8>) {
+    pub(crate) fn take_output_into(&mut self, buffer: &mut Vec<u8>) {
         buffer.clear();
         std::mem::swap(&mut self.output, buffer);
     }
@@ -78,16 +78,16 @@ impl Encoder {
         if !self.block.is_empty() {
             self.end_block()?;
         }
-        self.store(true);
+        self.write_stored_block(true);
         self.output.extend(self.crc.sum().to_le_bytes());
         self.output.extend(self.crc.amount().to_le_bytes());
-        Ok(self.take())
+        Ok(self.take_output())
     }
 
     fn end_block(&mut self) -> io::Result<()> {
-        if self.to_store > 0 {
-            self.to_store -= 1;
-            self.store(false);
+        if self.stored_blocks_left > 0 {
+            self.stored_blocks_left -= 1;
+            self.write_stored_block(false);
             return Ok(());
         }
         let (start, consumed) = (self.output.len(), self.deflate.total_in());
@@ -105,17 +105,17 @@ impl Encoder {
             // The next blocks bypass the compressor. Reset it, or its later back-references would
             // have wrong distances.
             self.deflate.reset();
-            self.to_store = self.to_store_next;
-            self.to_store_next =
-                (2 * self.to_store_next).min(MAX_CONSECUTIVE_STORED_BLOCKS);
+            self.stored_blocks_left = self.next_stored_run_blocks;
+            self.next_stored_run_blocks =
+                (2 * self.next_stored_run_blocks).min(MAX_CONSECUTIVE_STORED_BLOCKS);
         } else {
-            self.to_store_next = 1;
+            self.next_stored_run_blocks = 1;
         }
         self.block.clear();
         Ok(())
     }
 
-    fn store(&mut self, is_last: bool) {
+    fn write_stored_block(&mut self, is_last: bool) {
         let length = u16::try_from(self.block.len()).unwrap_or(u16::MAX);
         self.output.push(is_last.into());
         self.output.extend(length.to_le_bytes());
@@ -153,7 +153,7 @@ mod tests {
             let mut packed = Vec::new();
             for piece in data.chunks(32 << 10) {
                 encoder.write(piece).unwrap();
-                let ready = encoder.take();
+                let ready = encoder.take_output();
                 assert_eq!(ready.capacity(), ready.len());
                 packed.extend(ready);
             }

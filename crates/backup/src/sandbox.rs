@@ -95,15 +95,15 @@ fn metadata(path: &Path, size: u64) -> ObjectMeta {
 
 /// Wraps an error as a generic store error. It must never be `NotFound`, which would mark the
 /// backup as damaged: Mesos may have garbage-collected the sandbox after the backup was fetched.
-fn failure(source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
+fn store_error(source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
     Error::Generic {
         store: "sandbox",
         source: source.into(),
     }
 }
 
-fn read_only() -> Error {
-    failure(
+fn read_only_error() -> Error {
+    store_error(
         "the backup is still in an earlier scheduler's sandbox, which cannot be changed",
     )
 }
@@ -130,12 +130,12 @@ impl ObjectStore for SandboxFiles {
             });
         };
         if options.range.is_some() {
-            return Err(failure("agents send only whole files"));
+            return Err(store_error("agents send only whole files"));
         }
         let content = if options.head {
             stream::empty().boxed()
         } else {
-            (self.download)(path.as_ref()).map_err(failure).boxed()
+            (self.download)(path.as_ref()).map_err(store_error).boxed()
         };
         Ok(GetResult {
             payload: GetResultPayload::Stream(content),
@@ -158,7 +158,7 @@ impl ObjectStore for SandboxFiles {
     }
 
     async fn list_with_delimiter(&self, _: Option<&Path>) -> Result<ListResult> {
-        Err(failure("only whole listings are supported"))
+        Err(store_error("only whole listings are supported"))
     }
 
     async fn put_opts(
@@ -167,7 +167,7 @@ impl ObjectStore for SandboxFiles {
         _: PutPayload,
         _: PutOptions,
     ) -> Result<PutResult> {
-        Err(read_only())
+        Err(read_only_error())
     }
 
     async fn put_multipart_opts(
@@ -175,17 +175,17 @@ impl ObjectStore for SandboxFiles {
         _: &Path,
         _: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
-        Err(read_only())
+        Err(read_only_error())
     }
 
     fn delete_stream(
         &self,
         paths: BoxStream<'static, Result<Path>>,
     ) -> BoxStream<'static, Result<Path>> {
-        paths.map(|_| Err(read_only())).boxed()
+        paths.map(|_| Err(read_only_error())).boxed()
     }
 
     async fn copy_opts(&self, _: &Path, _: &Path, _: CopyOptions) -> Result<()> {
-        Err(read_only())
+        Err(read_only_error())
     }
 }

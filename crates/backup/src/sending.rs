@@ -33,7 +33,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The size of the chunks in which a request body is passed to the HTTP client. Each accepted chunk
 /// counts as progress.
-const PIECE_BYTES: usize = 16 << 10;
+const UPLOAD_CHUNK_BYTES: usize = 16 << 10;
 
 /// Creates the HTTP clients through which `object_store` reaches a cloud store.
 #[derive(Debug)]
@@ -66,7 +66,7 @@ impl HttpConnector for Connector {
                 None => why.into(),
             },
         };
-        let builder = || client(options, self.tls.as_ref());
+        let builder = || client_builder(options, self.tls.as_ref());
         // The default client of `object_store` does not accept a custom TLS configuration, so build
         // an equivalent client if there is one.
         let default_client = match self.tls {
@@ -94,7 +94,7 @@ impl HttpConnector for Connector {
 
 /// Returns an HTTP client builder with the operator's proxy and TLS settings, and without a
 /// response timeout.
-fn client(
+fn client_builder(
     options: &ClientOptions,
     tls: Option<&ClientConfig>,
 ) -> reqwest::Result<ClientBuilder> {
@@ -134,7 +134,7 @@ impl HttpService for UploadService {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         self.checksum.add_to(&mut request).await?;
         let length = request.body().content_length();
-        if request.method() != Method::PUT || length <= PIECE_BYTES {
+        if request.method() != Method::PUT || length <= UPLOAD_CHUNK_BYTES {
             return self.default_client.execute(request).await;
         }
         let (head, body) = request.into_parts();
@@ -147,7 +147,7 @@ impl HttpService for UploadService {
         let counter = Arc::clone(&chunks_sent);
         let pieces = body.into_data_stream().map_ok(|mut data| {
             let pieces = std::iter::from_fn(move || {
-                let piece = data.split_to(data.len().min(PIECE_BYTES));
+                let piece = data.split_to(data.len().min(UPLOAD_CHUNK_BYTES));
                 (!piece.is_empty()).then_some(Ok::<_, HttpError>(piece))
             });
             stream::iter(pieces)
@@ -195,10 +195,10 @@ mod tests {
 
     use super::*;
 
-    const LENGTH: usize = 24 << 20;
+    const UPLOAD_BYTES: usize = 24 << 20;
     const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-    /// Uploads a part of `LENGTH` bytes to a server that slowly reads `bytes_to_read` bytes of it.
+    /// Uploads a part of `UPLOAD_BYTES` bytes to a server that slowly reads `bytes_to_read` bytes of it.
     /// The server responds only if that is the whole part.
     async fn send(bytes_to_read: usize) -> Result<u16, HttpErrorKind> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -210,7 +210,7 @@ mod tests {
                 tokio::time::sleep(Duration::from_millis(30)).await;
                 left = left.saturating_sub(client.read(&mut piece).await.unwrap());
             }
-            if bytes_to_read == LENGTH {
+            if bytes_to_read == UPLOAD_BYTES {
                 let answer = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
                 client.write_all(answer).await.unwrap();
             }
@@ -223,7 +223,8 @@ mod tests {
         };
         let options = ClientOptions::new().with_allow_http(true);
         let client = connector.connect(&options).unwrap();
-        let mut request = HttpRequest::new(PutPayload::from(vec![7; LENGTH]).into());
+        let mut request =
+            HttpRequest::new(PutPayload::from(vec![7; UPLOAD_BYTES]).into());
         *request.method_mut() = Method::PUT;
         *request.uri_mut() = url.parse().unwrap();
         let answer = client.execute(request).await;
@@ -268,7 +269,7 @@ mod tests {
     #[tokio::test]
     async fn only_silence_ends_an_upload() {
         let started = Instant::now();
-        assert_eq!(send(LENGTH).await, Ok(200));
+        assert_eq!(send(UPLOAD_BYTES).await, Ok(200));
         assert!(started.elapsed() > STALL_TIMEOUT);
         assert_eq!(send(1 << 20).await, Err(HttpErrorKind::Timeout));
     }

@@ -339,9 +339,9 @@ impl Store {
         Ok(Writing::new(
             Destination {
                 store: Arc::clone(&self.store),
-                place: Arc::clone(&self.place),
+                store_location: Arc::clone(&self.place),
                 folder,
-                folders: self.folders.clone(),
+                folder_layout: self.folders.clone(),
                 fence: Arc::clone(&self.fence),
             },
             directory,
@@ -385,13 +385,14 @@ impl Store {
             };
         }
         let mut left_out = from;
-        let rest =
-            crate::checked_stream::checked(pieces, manifest).map_ok(move |mut piece| {
+        let rest = crate::checked_stream::verified_stream(pieces, manifest).map_ok(
+            move |mut piece| {
                 let limit = usize::try_from(left_out).unwrap_or(usize::MAX);
                 let out = piece.len().min(limit);
                 left_out -= out as u64;
                 piece.split_off(out)
-            });
+            },
+        );
         Ok(rest.boxed())
     }
 

@@ -40,10 +40,10 @@ pub struct Range {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
     /// The revisions and the period that are lost.
-    pub cost: Range,
+    pub lost_range: Range,
     /// The unusable segment that contains the first lost revision, or `None` if the store has no
     /// segment for that revision.
-    pub damaged: Option<Segment>,
+    pub damaged_segment: Option<Segment>,
 }
 
 /// Why a full backup is due.
@@ -69,7 +69,7 @@ pub struct RetainedFiles<'a> {
     /// The IDs of the full backups to keep.
     pub backups: Vec<&'a str>,
     /// Segments that end after this revision must be kept.
-    pub after: i64,
+    pub segments_after_revision: i64,
 }
 
 /// The full backups and segments of one etcd cluster.
@@ -84,7 +84,7 @@ pub struct Timeline<'a> {
 }
 
 impl<'a> Timeline<'a> {
-    fn intact(&self) -> impl DoubleEndedIterator<Item = &'a Segment> + use<'a> {
+    fn intact_segments(&self) -> impl DoubleEndedIterator<Item = &'a Segment> + use<'a> {
         self.segments.iter().filter(|it| !it.is_damaged)
     }
 
@@ -92,7 +92,7 @@ impl<'a> Timeline<'a> {
     #[must_use]
     pub fn ranges(&self) -> Vec<Range> {
         let mut ranges = Vec::<Range>::new();
-        let mut segments = self.intact().peekable();
+        let mut segments = self.intact_segments().peekable();
         for base in &self.bases {
             let reached = ranges.pop_if(|it| base.revision <= it.last);
             let mut range = reached.unwrap_or(Range {
@@ -135,22 +135,22 @@ impl<'a> Timeline<'a> {
         let first = range.last + 1;
         let mut segments = self.segments.iter().copied();
         Some(Gap {
-            cost: Range {
+            lost_range: Range {
                 first,
                 last,
                 from_ms: range.until_ms,
                 until_ms,
             },
-            damaged: segments.find(|it| (it.first..=it.last).contains(&first)),
+            damaged_segment: segments.find(|it| (it.first..=it.last).contains(&first)),
         })
     }
 
     /// Returns the segments that lead from the revision `from` to the revision `to`, or `None` if a
     /// needed segment is missing or damaged.
     #[must_use]
-    pub fn chain(&self, from: i64, to: i64) -> Option<Vec<Segment>> {
+    pub fn segment_chain(&self, from: i64, to: i64) -> Option<Vec<Segment>> {
         let (mut chain, mut reached) = (Vec::new(), from);
-        for segment in self.intact() {
+        for segment in self.intact_segments() {
             if reached < to && (segment.first..=segment.last).contains(&(reached + 1)) {
                 chain.push(*segment);
                 reached = segment.last;
@@ -167,14 +167,14 @@ impl<'a> Timeline<'a> {
         let base = self.bases.iter().rfind(|it| {
             it.revision <= revision && at_ms.is_none_or(|at_ms| it.begun_at_ms <= at_ms)
         })?;
-        self.chain(base.revision, revision).map(|_| *base)
+        self.segment_chain(base.revision, revision).map(|_| *base)
     }
 
     /// Returns the segment with the first change that was seen after `at_ms`, or `None` if the
     /// range has no such change.
     #[must_use]
     pub fn segment_after(&self, range: &Range, at_ms: u64) -> Option<Segment> {
-        let chain = self.chain(range.first, range.last)?;
+        let chain = self.segment_chain(range.first, range.last)?;
         // Search from the end, so that the result is not affected by an earlier segment that was
         // written while the clock was ahead.
         let later = chain.into_iter().rev().take_while(|it| it.until_ms > at_ms);
@@ -199,8 +199,8 @@ impl<'a> Timeline<'a> {
     /// Returns the position after which a new watch continues recording, or `None` if nothing has
     /// been recorded yet.
     #[must_use]
-    pub fn end(&self) -> Option<Head> {
-        let segments = self.intact().map(|it| (it.last, it.from_ms));
+    pub fn resume_position(&self) -> Option<Head> {
+        let segments = self.intact_segments().map(|it| (it.last, it.from_ms));
         let watched = self.bases.iter().filter(|it| it.auth.is_some());
         let base = || watched.map(|it| (it.revision, it.begun_at_ms)).max();
         let (revision, until_ms) = segments.max().or_else(base)?;
@@ -210,7 +210,11 @@ impl<'a> Timeline<'a> {
     /// Returns why the continuous backup needs a new full backup, or `None` if it needs none or is
     /// not watching the cluster. `auth` is the last known state of the cluster's users and roles.
     #[must_use]
-    pub fn due(&self, auth: Option<Auth>, now_ms: u64) -> Option<FullBackupReason> {
+    pub fn full_backup_due(
+        &self,
+        auth: Option<Auth>,
+        now_ms: u64,
+    ) -> Option<FullBackupReason> {
         let head = self.head?;
         let is_head_covered = self
             .ranges()
@@ -236,7 +240,7 @@ impl<'a> Timeline<'a> {
     /// Returns the files that are needed to restore every recovery point since `since_ms`, and also
     /// the newest recovery point, however old it is.
     #[must_use]
-    pub fn needed(&self, since_ms: u64) -> RetainedFiles<'a> {
+    pub fn files_to_retain(&self, since_ms: u64) -> RetainedFiles<'a> {
         let ranges = self.ranges();
         let newest = ranges.last().copied();
         let kept = |it: &&Range| it.until_ms >= since_ms || Some(**it) == newest;
@@ -250,7 +254,8 @@ impl<'a> Timeline<'a> {
         let expired = expired.map(|it| it.last).max().unwrap_or_default();
         RetainedFiles {
             backups: backups.map(|it| it.id.as_str()).collect(),
-            after: oldest.map_or(expired, |it| it.revision.min(expired)),
+            segments_after_revision: oldest
+                .map_or(expired, |it| it.revision.min(expired)),
         }
     }
 

@@ -57,7 +57,7 @@ pub fn client_config(
         }
     };
     let verifier = BundleVerifier {
-        chains,
+        chain_verifier: chains,
         certificates,
     };
     Ok(ClientConfig::builder_with_provider(provider)
@@ -69,7 +69,7 @@ pub fn client_config(
 #[derive(Debug)]
 struct BundleVerifier {
     /// The standard verifier, which checks for a certificate chain to a trusted CA.
-    chains: Arc<dyn ServerCertVerifier>,
+    chain_verifier: Arc<dyn ServerCertVerifier>,
     certificates: Vec<CertificateDer<'static>>,
 }
 
@@ -83,7 +83,7 @@ impl ServerCertVerifier for BundleVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let is_listed = self.certificates.iter().any(|listed| listed == certificate);
-        match self.chains.verify_server_cert(
+        match self.chain_verifier.verify_server_cert(
             certificate,
             intermediates,
             name,
@@ -109,7 +109,7 @@ impl ServerCertVerifier for BundleVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains
+        self.chain_verifier
             .verify_tls12_signature(message, certificate, signature)
     }
 
@@ -119,11 +119,11 @@ impl ServerCertVerifier for BundleVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains
+        self.chain_verifier
             .verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.chains.supported_verify_schemes()
+        self.chain_verifier.supported_verify_schemes()
     }
 }

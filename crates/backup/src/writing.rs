@@ -157,10 +157,11 @@ impl Writing {
     async fn upload(&mut self, piece: Bytes) -> Result<(), StoreError> {
         self.stored_bytes += piece.len() as u64;
         let put = self.archive.put(piece).await;
-        put.map_err(|why| self.destination.place.explain(why))?;
+        put.map_err(|why| self.destination.store_location.explain(why))?;
         if let Some(writeback) = &mut self.writeback {
-            let flushed = writeback.advance(self.stored_bytes).await;
-            flushed.map_err(|why| self.destination.place.explain_writing(why))?;
+            let flushed = writeback.flush_if_due(self.stored_bytes).await;
+            flushed
+                .map_err(|why| self.destination.store_location.explain_writing(why))?;
         }
         Ok(())
     }
@@ -213,7 +214,8 @@ impl Writing {
         }
         if let Some(writeback) = &mut self.writeback {
             let flushed = writeback.finish().await;
-            flushed.map_err(|why| self.destination.place.explain_writing(why))?;
+            flushed
+                .map_err(|why| self.destination.store_location.explain_writing(why))?;
         }
         Ok(Manifest {
             is_encrypted: key_id.is_some(),
@@ -231,7 +233,9 @@ impl Writing {
         // A smaller archive has not left its buffer.
         if self.stored_bytes >= PART_BYTES as u64 {
             let Destination {
-                folders, folder, ..
+                folder_layout: folders,
+                folder,
+                ..
             } = &self.destination;
             folders.remove(folder).await;
         }

@@ -518,7 +518,9 @@ impl Client {
             let why = format!("it is a web page.\n- {}", refusal::WRONG_ADDRESS);
             return Err(Failure::NotUnderstood { url, why });
         }
-        let operation = response.headers().get(etcd_api::operations::OPERATION_ID);
+        let operation = response
+            .headers()
+            .get(etcd_api::operations::OPERATION_ID_HEADER);
         let operation = operation.and_then(|id| Some(id.to_str().ok()?.to_owned()));
         let body = whole_body(response).await?;
         Ok(Answer {

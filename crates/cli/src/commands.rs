@@ -203,7 +203,7 @@ pub(crate) async fn run(command: Command, context: &Context<'_>) -> Result<(), F
         Command::Backup(command) => Box::pin(backup::run(command, context)).await,
         Command::Restore(args) => Box::pin(restore::run(args, context)).await,
         Command::Migrate(args) => {
-            let wait_settings = context.waiting("restore");
+            let wait_settings = context.wait_settings("restore");
             Box::pin(migrate::run(
                 &context.client()?,
                 &args,

@@ -49,7 +49,7 @@ async fn main() -> ExitCode {
     output.json = common.json || common.output.as_deref() == Some("json");
     output.verbose = common.verbose;
     let context = Context {
-        common: &common,
+        global_options: &common,
         call: &call,
         output: &output,
     };
@@ -105,7 +105,10 @@ fn ended(call: &Call, json: bool, done: Result<(), Failure>) -> ExitCode {
             (true, _) => eprintln!("{}", failure.to_json()),
             (false, false) => eprintln!(
                 "{}",
-                wrap::to_fit(&Term::stderr(), &format!("dcos-etcd: {label}: {failure}"))
+                wrap::fit_to_terminal(
+                    &Term::stderr(),
+                    &format!("dcos-etcd: {label}: {failure}")
+                )
             ),
             (false, true) => {
                 let text = failure.to_string();

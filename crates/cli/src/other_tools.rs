@@ -20,7 +20,7 @@ const NON_SNAPSHOT_FILES: [(&str, &str); 2] = [
     ),
 ];
 
-const DATA_DIRECTORY: &str = "it is from a data directory, whose WAL may have newer writes than its database. \
+const DATA_DIRECTORY_ADVICE: &str = "it is from a data directory, whose WAL may have newer writes than its database. \
                               Start an etcd on a copy of it: `etcd --data-dir=COPY --force-new-cluster`. Then \
                               import what `etcdctl snapshot save` gives";
 
@@ -32,7 +32,7 @@ fn location_error(path: &Path, is_plain_copy: bool) -> Option<&'static str> {
     let member = path.ancestors().nth(2);
     let has_wal = is_member_database && member.is_some_and(|it| it.join("wal").is_dir());
     if has_wal || ["member", "wal"].iter().any(|it| path.join(it).is_dir()) {
-        return Some(DATA_DIRECTORY);
+        return Some(DATA_DIRECTORY_ADVICE);
     }
     path.is_dir().then_some(
         "it is a directory. Name one snapshot in it. If it has files `Incr-...`, join them first with \

@@ -158,7 +158,7 @@ impl Output {
         if self.json || text.starts_with(['{', '[']) {
             return self.print(text);
         }
-        self.print(&wrap::to_fit(&console::Term::stdout(), text))
+        self.print(&wrap::fit_to_terminal(&console::Term::stdout(), text))
     }
 
     /// Writes text, with one line end behind it, at once.

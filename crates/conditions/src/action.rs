@@ -178,7 +178,7 @@ impl Action {
 
     /// Returns the action that sets these options with `update start`.
     #[must_use]
-    pub fn set(options: &[(&str, &str)]) -> Self {
+    pub fn set_options(options: &[(&str, &str)]) -> Self {
         let owned =
             |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         Action::SetOptions {

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::{Candidate, Category, Code, Pod, Remedy, accepted, explanation};
+use crate::{Candidate, Category, Code, Pod, Remedy, accepted_remedies, explanation};
 
 /// How much a condition matters.
 #[derive(
@@ -73,7 +73,7 @@ impl Verdict {
     /// Returns the worst impact among the conditions. A condition that needs an operator counts as
     /// at least `Attention`.
     #[must_use]
-    pub fn of(conditions: &[Condition]) -> Verdict {
+    pub fn from_conditions(conditions: &[Condition]) -> Verdict {
         let impact = |condition: &Condition| {
             if condition.needs_operator() {
                 condition.impact.max(Verdict::Attention)
@@ -198,7 +198,7 @@ impl Condition {
 
     /// Appends remedies.
     #[must_use]
-    pub fn with(mut self, remedies: impl IntoIterator<Item = Remedy>) -> Self {
+    pub fn with_remedies(mut self, remedies: impl IntoIterator<Item = Remedy>) -> Self {
         self.remedies.extend(remedies);
         self
     }
@@ -222,7 +222,7 @@ impl Condition {
     /// Whether the condition describes current work or health, as opposed to a warning or a
     /// configuration risk.
     #[must_use]
-    pub fn is_current(&self) -> bool {
+    pub fn is_work_or_health(&self) -> bool {
         matches!(
             self.code.category(),
             Category::Waiting(_) | Category::Health
@@ -232,21 +232,21 @@ impl Condition {
     /// Whether the condition means that something is currently not working.
     #[must_use]
     pub fn is_fault(&self) -> bool {
-        self.is_current() && self.severity > Severity::Info
+        self.is_work_or_health() && self.severity > Severity::Info
     }
 
     /// Whether the condition is about current work or health and has remedies, even if the
     /// scheduler would refuse them at present.
     #[must_use]
     pub fn needs_operator(&self) -> bool {
-        self.is_current() && !self.remedies.is_empty()
+        self.is_work_or_health() && !self.remedies.is_empty()
     }
 
     /// Whether the condition is about current work or health and an operator can apply its first
     /// remedy at once, so that `status` can show it as the next step.
     #[must_use]
     pub fn has_next_step(&self) -> bool {
-        self.is_current() && !accepted(&self.remedies).is_empty()
+        self.is_work_or_health() && !accepted_remedies(&self.remedies).is_empty()
     }
 
     /// Whether the `health` command fails while this condition holds.
@@ -259,7 +259,9 @@ impl Condition {
     #[must_use]
     pub fn statement(&self) -> String {
         match &self.subject {
-            _ if !self.is_current() || self.names_its_subject() => self.cause.clone(),
+            _ if !self.is_work_or_health() || self.names_its_subject() => {
+                self.cause.clone()
+            }
             Subject::Pod(pod) => format!("Pod {pod}: {}", self.cause),
             _ => capitalized(self.labelled_cause()),
         }
@@ -339,18 +341,22 @@ mod tests {
         assert_eq!(condition.pod(), Some(SlotName::of(1).leaving()));
         assert_eq!(condition.remedies[0].actions, [Action::Unknown]);
         assert!(condition.is_fault());
-        assert_eq!(Verdict::of(&[condition]), Verdict::Down);
+        assert_eq!(Verdict::from_conditions(&[condition]), Verdict::Down);
     }
 
     #[test]
     fn a_next_step_rules_out_healthy_and_a_risk_does_not() {
-        let with_remedy =
-            |code| [Condition::of_service(code, "").with([Remedy::manual("Act")])];
+        let with_remedy = |code| {
+            [Condition::of_service(code, "").with_remedies([Remedy::manual("Act")])]
+        };
         assert_eq!(
-            Verdict::of(&with_remedy(Code::NoSuitableOffer)),
+            Verdict::from_conditions(&with_remedy(Code::NoSuitableOffer)),
             Verdict::Attention
         );
-        assert_eq!(Verdict::of(&with_remedy(Code::NoTls)), Verdict::Healthy);
+        assert_eq!(
+            Verdict::from_conditions(&with_remedy(Code::NoTls)),
+            Verdict::Healthy
+        );
     }
 
     #[test]

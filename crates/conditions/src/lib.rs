@@ -20,4 +20,6 @@ pub use condition::{Condition, Severity, Subject, Verdict, capitalized};
 pub use deadline::Deadline;
 pub use pod::Pod;
 pub use predicate::Predicate;
-pub use remedy::{Precondition, Remedy, accepted, advice, explanation, refusal};
+pub use remedy::{
+    Precondition, Remedy, accepted_remedies, advice, explanation, first_refusal,
+};

@@ -17,7 +17,7 @@ pub enum Predicate {
 impl Predicate {
     /// Returns the phrase for a condition that holds, such as "has damaged data".
     #[must_use]
-    pub fn affirmed(self) -> String {
+    pub fn holds_phrase(self) -> String {
         match self {
             Predicate::Is(rest) => format!("is {rest}"),
             Predicate::Has(rest) => format!("has {rest}"),
@@ -26,7 +26,7 @@ impl Predicate {
 
     /// Returns the phrase for a condition that has ended, such as "no longer has damaged data".
     #[must_use]
-    pub fn ended(self) -> String {
+    pub fn ended_phrase(self) -> String {
         match self {
             Predicate::Is(rest) => format!("is no longer {rest}"),
             Predicate::Has(rest) => format!("no longer has {rest}"),

@@ -81,15 +81,15 @@ impl Remedy {
 /// Returns the remedies that precede the first one that the scheduler would refuse. Later remedies
 /// are left out, because each assumes that the earlier ones were tried.
 #[must_use]
-pub fn accepted(remedies: &[Remedy]) -> &[Remedy] {
+pub fn accepted_remedies(remedies: &[Remedy]) -> &[Remedy] {
     let refused = remedies.iter().position(|remedy| remedy.refused.is_some());
     &remedies[..refused.unwrap_or(remedies.len())]
 }
 
 /// Returns the reason for the first remedy that the scheduler would refuse, or `None` if all are
-/// [`accepted`].
+/// [`accepted_remedies`].
 #[must_use]
-pub fn refusal(remedies: &[Remedy]) -> Option<&str> {
+pub fn first_refusal(remedies: &[Remedy]) -> Option<&str> {
     remedies.iter().find_map(|remedy| remedy.refused.as_deref())
 }
 

@@ -63,7 +63,7 @@ const CHUNK_BYTES: usize = 256 * 1024;
 /// # Errors
 ///
 /// If the file cannot be read, or the copy cannot be written.
-pub fn copy_and_sum(from: &File, to: &mut impl Write) -> io::Result<Sha256> {
+pub fn copy_and_checksum(from: &File, to: &mut impl Write) -> io::Result<Sha256> {
     let mut sum = Context::new(&SHA256);
     let mut chunk = vec![0; CHUNK_BYTES];
     let mut offset = 0;
@@ -86,7 +86,7 @@ pub fn copy_and_sum(from: &File, to: &mut impl Write) -> io::Result<Sha256> {
 ///
 /// If the file cannot be read.
 pub fn checksum(file: &File) -> io::Result<Sha256> {
-    copy_and_sum(file, &mut io::sink())
+    copy_and_checksum(file, &mut io::sink())
 }
 
 #[cfg(test)]

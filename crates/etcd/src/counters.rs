@@ -26,7 +26,7 @@ pub struct WriteCounters {
 }
 
 /// Returns the sum of a metric's samples over all labels, or `None` if `metrics` lacks the metric.
-fn sum(metrics: &str, name: &str) -> Option<f64> {
+fn sum_samples(metrics: &str, name: &str) -> Option<f64> {
     let samples = metrics
         .lines()
         .filter_map(|line| line.strip_prefix(name)?.strip_prefix([' ', '{']));
@@ -38,17 +38,18 @@ fn sum(metrics: &str, name: &str) -> Option<f64> {
 /// Returns the process start time from a `/metrics` page, in milliseconds since 1970.
 #[must_use]
 pub fn started_ms(metrics: &str) -> Option<u64> {
-    Some((sum(metrics, "process_start_time_seconds")? * 1000.0) as u64)
+    Some((sum_samples(metrics, "process_start_time_seconds")? * 1000.0) as u64)
 }
 
 impl WriteCounters {
     /// Parses a `/metrics` page. Returns `None` if a required counter is missing.
     #[must_use]
     pub fn parse(metrics: &str) -> Option<Self> {
-        let count = |name| sum(metrics, name).map(|value| value as u64);
+        let count = |name| sum_samples(metrics, name).map(|value| value as u64);
         Some(WriteCounters {
             started_ms: started_ms(metrics)?,
-            revision: sum(metrics, "etcd_debugging_mvcc_current_revision")? as i64,
+            revision: sum_samples(metrics, "etcd_debugging_mvcc_current_revision")?
+                as i64,
             puts: count("etcd_mvcc_put_total")?,
             put_bytes: count("etcd_debugging_mvcc_total_put_size_in_bytes")?,
             deletes: count("etcd_mvcc_delete_total")?,

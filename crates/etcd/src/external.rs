@@ -26,7 +26,7 @@ pub enum Trust {
 
 /// The URL, TLS settings and credentials for connecting to one member of an external cluster.
 #[derive(Clone)]
-pub struct Access {
+pub struct MemberAccess {
     /// The member's client URL.
     pub url: String,
     /// Which server certificates to accept. Used only for `https://` URLs.
@@ -37,7 +37,7 @@ pub struct Access {
     pub user: Option<(String, String)>,
 }
 
-impl Access {
+impl MemberAccess {
     fn error(&self, detail: impl ToString) -> EtcdError {
         EtcdError::BadEndpoint {
             endpoint: self.url.clone(),
@@ -166,7 +166,7 @@ impl MemberClient {
     /// # Errors
     ///
     /// If the request to etcd fails.
-    pub async fn lease_seconds(&self, lease: i64) -> Result<(i64, i64), EtcdError> {
+    pub async fn lease_ttls(&self, lease: i64) -> Result<(i64, i64), EtcdError> {
         let mut leases = self.client.lease_client();
         let answer = self
             .bounded(
@@ -183,7 +183,7 @@ impl MemberClient {
     /// # Errors
     ///
     /// If the request to etcd fails.
-    pub async fn has_prefix(&self, prefix: &str) -> Result<bool, EtcdError> {
+    pub async fn has_key_with_prefix(&self, prefix: &str) -> Result<bool, EtcdError> {
         let options = GetOptions::new().with_prefix().with_count_only();
         let mut kv = self.client.kv_client();
         Ok(self

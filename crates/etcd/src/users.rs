@@ -14,7 +14,7 @@ const PROBE_USER: &str = "etcd-mesos-auth-probe";
 
 /// The result of a login attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Login {
+enum LoginResult {
     Accepted,
     Refused,
     AuthDisabled,
@@ -29,7 +29,7 @@ impl MemberClient {
     ///
     /// [`EtcdError::NoQuorum`], or any other error from etcd.
     pub async fn requires_login(&self) -> Result<bool, EtcdError> {
-        Ok(self.log_in(PROBE_USER, "").await? != Login::AuthDisabled)
+        Ok(self.log_in(PROBE_USER, "").await? != LoginResult::AuthDisabled)
     }
 
     /// Returns whether etcd rejects this password for `root`. It is always `false` while
@@ -39,7 +39,7 @@ impl MemberClient {
     ///
     /// [`EtcdError::NoQuorum`], or any other error from etcd.
     pub async fn refuses_root_password(&self, password: &str) -> Result<bool, EtcdError> {
-        Ok(self.log_in(ROOT, password).await? == Login::Refused)
+        Ok(self.log_in(ROOT, password).await? == LoginResult::Refused)
     }
 
     /// Disables etcd's authentication.
@@ -67,17 +67,17 @@ impl MemberClient {
         let mut auth = self.client.auth_client();
         if let Some(password) = password {
             let mut login = self.log_in(ROOT, password).await?;
-            if login == Login::Refused {
+            if login == LoginResult::Refused {
                 let change = auth.user_change_password(ROOT, password);
                 self.change("user passwd", change).await?;
                 login = self.log_in(ROOT, password).await?;
             }
             match login {
-                Login::Accepted => return Ok(()),
+                LoginResult::Accepted => return Ok(()),
                 // A user that was created without a password can never get one. `root` has to be
                 // created again, which etcd allows only while authentication is disabled.
-                Login::Refused => self.disable_authentication().await?,
-                Login::AuthDisabled => {}
+                LoginResult::Refused => self.disable_authentication().await?,
+                LoginResult::AuthDisabled => {}
             }
             let deleted = self.change("user delete", auth.user_delete(ROOT));
             ignore_error(deleted.await, "user name not found")?;
@@ -122,18 +122,18 @@ impl MemberClient {
     }
 
     /// Attempts a login only to learn its result. The client does not keep the token.
-    async fn log_in(&self, user: &str, password: &str) -> Result<Login, EtcdError> {
+    async fn log_in(&self, user: &str, password: &str) -> Result<LoginResult, EtcdError> {
         let mut auth = self.client.auth_client();
         let login = auth.authenticate(user.to_owned(), password.to_owned());
         let login = self.bounded("authenticate", self.limits.quorum, login);
         let Err(error) = login.await else {
-            return Ok(Login::Accepted);
+            return Ok(LoginResult::Accepted);
         };
         let why = error.to_string();
         if why.contains("authentication is not enabled") {
-            Ok(Login::AuthDisabled)
+            Ok(LoginResult::AuthDisabled)
         } else if why.contains("authentication failed") {
-            Ok(Login::Refused)
+            Ok(LoginResult::Refused)
         } else {
             Err(error)
         }

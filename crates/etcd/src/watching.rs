@@ -87,7 +87,9 @@ impl HasSender for AuthStatusResponse {
     }
 }
 
-async fn grpc(channel: Channel) -> Result<Grpc<Channel>, etcd_client::Error> {
+async fn ready_grpc_client(
+    channel: Channel,
+) -> Result<Grpc<Channel>, etcd_client::Error> {
     let mut grpc = Grpc::new(channel);
     grpc.ready().await?;
     Ok(grpc)
@@ -122,7 +124,7 @@ pub struct Watch {
     /// If set, a response with more bytes than this ends the watch with an error.
     max_bytes: Option<usize>,
     /// The last revision of a fragmented response, whose events may continue in the next response.
-    incomplete: Option<Revision>,
+    incomplete_revision: Option<Revision>,
 }
 
 impl MemberClient {
@@ -136,7 +138,7 @@ impl MemberClient {
             next_revision: start_revision,
             fragments_until,
             max_bytes: None,
-            incomplete: None,
+            incomplete_revision: None,
         }
     }
 
@@ -155,7 +157,7 @@ impl MemberClient {
     /// # Errors
     ///
     /// [`EtcdError::Compacted`] if it has.
-    pub async fn check_retained(&self, revision: i64) -> Result<(), EtcdError> {
+    pub async fn check_not_compacted(&self, revision: i64) -> Result<(), EtcdError> {
         let mut kv = self.client.kv_client();
         let options = GetOptions::new().with_count_only().with_serializable();
         let read = kv.get([0], Some(options.with_revision(revision)));
@@ -184,7 +186,9 @@ impl MemberClient {
         let limit = if fragment { usize::MAX } else { max_bytes };
         let open = async {
             let channel = connect_lazily(&self.transport, Arc::default());
-            let mut grpc = grpc(channel).await?.max_decoding_message_size(limit);
+            let mut grpc = ready_grpc_client(channel)
+                .await?
+                .max_decoding_message_size(limit);
             let codec = ProstCodec::default();
             Ok(grpc
                 .streaming(Request::new(requests), path, codec)
@@ -203,8 +207,10 @@ impl MemberClient {
     pub async fn auth_status(&self) -> Result<AuthStatus, EtcdError> {
         let path = PathAndQuery::from_static("/etcdserverpb.Auth/AuthStatus");
         let request = async {
-            let (mut grpc, codec) =
-                (grpc(self.channel.clone()).await?, ProstCodec::default());
+            let (mut grpc, codec) = (
+                ready_grpc_client(self.channel.clone()).await?,
+                ProstCodec::default(),
+            );
             Ok(grpc
                 .unary(Request::new(()), path, codec)
                 .await?
@@ -263,7 +269,7 @@ impl Watch {
         let mut responses = match self.responses.take() {
             Some((open, has_fragments)) if has_fragments == fragment => open,
             _ => {
-                self.incomplete = None;
+                self.incomplete_revision = None;
                 let max_bytes = self.max_bytes.unwrap_or(MAX_RESPONSE_BYTES);
                 self.client
                     .open_watch(self.next_revision, fragment, max_bytes)
@@ -289,10 +295,10 @@ impl Watch {
             })?,
         };
         self.responses = Some((responses, fragment));
-        Ok(self.revisions(response)?)
+        Ok(self.take_complete_revisions(response)?)
     }
 
-    fn revisions(
+    fn take_complete_revisions(
         &mut self,
         response: Option<WatchResponse>,
     ) -> Result<Vec<Revision>, EtcdError> {
@@ -312,7 +318,7 @@ impl Watch {
         if response.canceled {
             return Err(watch_error(&response.cancel_reason));
         }
-        let mut revisions = Vec::from_iter(self.incomplete.take());
+        let mut revisions = Vec::from_iter(self.incomplete_revision.take());
         for Event { record } in response.events {
             let revision = etcd_keys::changes::revision_of(&record);
             let revision =
@@ -323,7 +329,7 @@ impl Watch {
             }
         }
         if response.fragment {
-            self.incomplete = revisions.pop();
+            self.incomplete_revision = revisions.pop();
         }
         self.next_revision = revisions.last().map_or(self.next_revision, |it| it.0 + 1);
         Ok(revisions)

@@ -54,7 +54,7 @@ impl MemberClient {
     ///
     /// Any failure that is not specific to a key. The writes may still have been applied; see
     /// [`EtcdError::may_have_happened`].
-    pub async fn write_unchanged(
+    pub async fn write_if_unchanged(
         &self,
         writes: &[Write],
     ) -> Result<Result<(), KeyRemark>, EtcdError> {

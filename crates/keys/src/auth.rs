@@ -79,7 +79,7 @@ impl StoredPermission {
 
 /// The protobuf encoding in which [`AuthData`] is saved.
 #[derive(Message)]
-struct Saved {
+struct SavedAuthData {
     #[prost(message, repeated, tag = 1)]
     settings: Vec<SavedEntry>,
     #[prost(message, repeated, tag = 2)]
@@ -245,7 +245,7 @@ impl AuthData {
                 .map(|(key, value)| SavedEntry { key, value })
                 .collect()
         };
-        Saved {
+        SavedAuthData {
             settings: saved(&self.settings),
             users: saved(&self.users),
             roles: saved(&self.roles),
@@ -259,7 +259,7 @@ impl AuthData {
     ///
     /// If the bytes are damaged.
     pub fn from_bytes(bytes: &[u8]) -> io::Result<Self> {
-        let saved = Saved::decode(bytes)?;
+        let saved = SavedAuthData::decode(bytes)?;
         let entries = |saved: Vec<SavedEntry>| {
             saved.into_iter().map(|it| (it.key, it.value)).collect()
         };

@@ -72,7 +72,7 @@ impl Change {
     }
 
     /// Returns this revision's puts and deletions of the keys that `filter` selects.
-    pub fn of_keys(&self, filter: &ReadFilter) -> impl Iterator<Item = KeyChange> {
+    pub fn key_changes(&self, filter: &ReadFilter) -> impl Iterator<Item = KeyChange> {
         let records = self.records.iter();
         let records = records.filter_map(|it| StoredKey::decode(&it[..]).ok());
         let records = records.filter(|it| filter.includes(&it.key));
@@ -82,7 +82,7 @@ impl Change {
             version: it.version,
             at_ms: self.seen_ms,
             after_ms: self.is_late.then_some(self.after_ms),
-            value: (filter.values && it.version > 0)
+            value: (filter.keeps_values && it.version > 0)
                 .then(|| text::escape_bytes(&it.value)),
         })
     }
@@ -156,8 +156,8 @@ pub struct ChangeLog {
     file: BufWriter<File>,
     batches: u64,
     bytes: u64,
-    last: i64,
-    pub(crate) target: i64,
+    last_revision: i64,
+    pub(crate) target_revision: i64,
 }
 
 impl ChangeLog {
@@ -171,8 +171,8 @@ impl ChangeLog {
             file: BufWriter::new(scratch.file()?),
             batches: 0,
             bytes: 0,
-            last: 0,
-            target,
+            last_revision: 0,
+            target_revision: target,
         })
     }
 
@@ -182,11 +182,14 @@ impl ChangeLog {
     ///
     /// If the temporary file cannot be written.
     pub fn add(&mut self, mut batch: Batch) -> io::Result<()> {
-        let missing_revisions = self.last + 1..=self.target;
+        let missing_revisions = self.last_revision + 1..=self.target_revision;
         batch
             .changes
             .retain(|it| missing_revisions.contains(&it.revision));
-        self.last = batch.changes.last().map_or(self.last, |it| it.revision);
+        self.last_revision = batch
+            .changes
+            .last()
+            .map_or(self.last_revision, |it| it.revision);
         let encoded = batch.encode_to_vec();
         self.batches += 1;
         self.bytes += encoded.len() as u64;

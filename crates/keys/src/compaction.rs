@@ -11,7 +11,7 @@ use std::ops::RangeInclusive;
 use prost::Message;
 
 use crate::pages::{Pages, Pair};
-use crate::reading::revision;
+use crate::reading::parse_revision_key;
 
 /// How many revisions are considered, counting back from the requested one. The search is limited,
 /// because no revision is safe if a client deletes and recreates its keys in every transaction.
@@ -92,7 +92,7 @@ impl SafeRevisionSearch {
         // Records on bbolt's free pages are included too. That is harmless, because they are either
         // copies of live records or already compacted.
         let mut record = |pair: &Pair<'_>| {
-            if let Some((main, _, is_deletion)) = revision(pair.key)
+            if let Some((main, _, is_deletion)) = parse_revision_key(pair.key)
                 && self.candidates.contains(&main)
                 && let Ok(KeyOnly { key }) = KeyOnly::decode(pair.value)
             {

@@ -8,7 +8,7 @@ use crate::auth::AuthData;
 use crate::pages::{Bucket, Tree};
 use crate::report::User;
 use crate::scratch::SpillBuffer;
-use crate::sorting::{Sorted, Sorter};
+use crate::sorting::{SortedRows, Sorter};
 
 /// The parts of an etcd database that a reader has selected with a `ReadFilter`. The keys are kept
 /// in temporary files.
@@ -45,31 +45,31 @@ pub struct Version {
     pub stored_bytes: u64,
     pub(crate) hash: u64,
     /// The offset of the value in the database's buffer of values.
-    pub(crate) value_at: u64,
+    pub(crate) value_offset: u64,
 }
 
 impl Version {
-    pub(crate) fn has_value_of(&self, other: &Version) -> bool {
+    pub(crate) fn has_same_value(&self, other: &Version) -> bool {
         (self.hash, self.value_bytes) == (other.hash, other.value_bytes)
     }
 }
 
 /// One stored change of a key: a put, or a deletion if its `version` is 0.
-pub(crate) struct Revision {
+pub(crate) struct StoredRevision {
     pub(crate) version: Version,
     /// etcd's sub-revision, which is the position of the change within its transaction.
-    pub(crate) sub: i64,
+    pub(crate) sub_revision: i64,
     pub(crate) page: u64,
 }
 
-impl Revision {
+impl StoredRevision {
     /// Returns the fields as an array for the sorter. The first two, the revision and the
     /// sub-revision, determine the sort order.
-    pub(crate) fn numbers(&self) -> [i64; 10] {
+    pub(crate) fn to_sort_fields(&self) -> [i64; 10] {
         let version = &self.version;
         [
             version.mod_revision,
-            self.sub,
+            self.sub_revision,
             self.page as i64,
             version.create_revision,
             version.version,
@@ -77,11 +77,11 @@ impl Revision {
             version.value_bytes as i64,
             version.stored_bytes as i64,
             version.hash as i64,
-            version.value_at as i64,
+            version.value_offset as i64,
         ]
     }
 
-    fn of(numbers: [i64; 10]) -> Self {
+    fn from_sort_fields(numbers: [i64; 10]) -> Self {
         let [
             mod_revision,
             sub,
@@ -100,11 +100,11 @@ impl Revision {
             value_bytes,
             stored_bytes,
             hash,
-            value_at,
+            value_offset: value_at,
         };
-        Revision {
+        StoredRevision {
             version,
-            sub,
+            sub_revision: sub,
             page: page as u64,
         }
     }
@@ -138,7 +138,7 @@ impl Database {
     }
 
     /// Returns the TTL in seconds with which the lease was granted, or `None` if it does not exist.
-    pub fn lease(&self, id: i64) -> Option<i64> {
+    pub fn lease_ttl(&self, id: i64) -> Option<i64> {
         let found = self.leases.binary_search_by_key(&id, |(id, _)| *id);
         found.ok().map(|at| self.leases[at].1)
     }
@@ -154,7 +154,7 @@ impl Database {
         };
         let mut value = vec![0; version.value_bytes as usize];
         values
-            .part(version.value_at..values.length())
+            .range_reader(version.value_offset..values.length())
             .read_exact(&mut value)?;
         Ok(Some(value))
     }
@@ -165,13 +165,13 @@ impl Database {
     /// # Errors
     ///
     /// If `visit` fails, or a temporary file cannot be read.
-    pub fn keys(
+    pub fn for_each_key(
         &self,
         earlier_revision: i64,
         visit: KeyVisitor<'_, Key>,
     ) -> io::Result<()> {
         let mut rows = self.revisions.sorted()?;
-        while let Some(name) = rows.key().map(<[u8]>::to_vec) {
+        while let Some(name) = rows.peek_key().map(<[u8]>::to_vec) {
             let key = self.read_key(&mut rows, &name, earlier_revision)?;
             if key.last_changed_revision > 0 {
                 visit(&name, key)?;
@@ -191,7 +191,7 @@ impl Database {
             return Ok(None);
         }
         let mut hasher = DefaultHasher::new();
-        self.keys(revision, &mut |name, key| {
+        self.for_each_key(revision, &mut |name, key| {
             if let Some(it) = key.at_revision {
                 (
                     name,
@@ -218,7 +218,7 @@ impl Database {
         visit: KeyVisitor<'_, (Option<Version>, Key)>,
     ) -> io::Result<()> {
         let (mut own, mut others) = (self.revisions.sorted()?, other.revisions.sorted()?);
-        while let Some(name) = own.key().into_iter().chain(others.key()).min() {
+        while let Some(name) = own.peek_key().into_iter().chain(others.peek_key()).min() {
             let name = name.to_vec();
             let own_version = self.read_key(&mut own, &name, 0)?.current;
             visit(
@@ -234,13 +234,14 @@ impl Database {
 
     fn read_key(
         &self,
-        rows: &mut Sorted<'_>,
+        rows: &mut SortedRows<'_>,
         name: &[u8],
         earlier_revision: i64,
     ) -> io::Result<Key> {
         let mut key = Key::default();
-        while let Some((_, numbers)) = rows.next_of(name)? {
-            let Revision { version, page, .. } = Revision::of(numbers);
+        while let Some((_, numbers)) = rows.next_with_key(name)? {
+            let StoredRevision { version, page, .. } =
+                StoredRevision::from_sort_fields(numbers);
             // Skip records from free pages and other buckets. The root page counts, because bbolt
             // stores a bucket with few keys inline there.
             if !matches!(self.tree.bucket(page), Bucket::Keys | Bucket::Root) {

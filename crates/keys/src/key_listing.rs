@@ -20,7 +20,7 @@ fn shown_key(
         mod_revision: version.mod_revision,
         version: version.version,
         lease: (version.lease != 0).then(|| format!("{:016x}", version.lease)),
-        lease_seconds: database.lease(version.lease),
+        lease_seconds: database.lease_ttl(version.lease),
         value_bytes: version.value_bytes,
         value: database
             .value(version)?
@@ -35,7 +35,7 @@ fn shown_key(
 /// If a temporary file cannot be read.
 pub fn counts(database: &Database) -> io::Result<KeyCounts> {
     let (mut keys, mut leased_keys, mut first_leased) = (0, 0, Vec::new());
-    database.keys(0, &mut |name, key| {
+    database.for_each_key(0, &mut |name, key| {
         if key.current.is_some_and(|it| it.lease != 0) {
             leased_keys += 1;
             if leased_keys <= 10 {
@@ -60,9 +60,13 @@ pub fn counts(database: &Database) -> io::Result<KeyCounts> {
 /// # Errors
 ///
 /// If `emit` fails, or a temporary file cannot be read.
-pub fn keys(database: &Database, mut limit: u64, emit: LineSink<'_>) -> io::Result<()> {
+pub fn list_keys(
+    database: &Database,
+    mut limit: u64,
+    emit: LineSink<'_>,
+) -> io::Result<()> {
     emit(KeyLine::Contents(counts(database)?))?;
-    database.keys(0, &mut |name, key| match key.current {
+    database.for_each_key(0, &mut |name, key| match key.current {
         Some(version) if limit > 0 => {
             limit -= 1;
             emit(KeyLine::Key(shown_key(database, name, &version)?))
@@ -84,7 +88,7 @@ pub fn diff(
     emit: LineSink<'_>,
 ) -> io::Result<()> {
     let differ =
-        |old: &Version, new: &Version| !old.has_value_of(new) || old.lease != new.lease;
+        |old: &Version, new: &Version| !old.has_same_value(new) || old.lease != new.lease;
     let mut counts = Differences {
         from_revision: from.revision,
         to_revision: to.revision,

@@ -71,7 +71,7 @@ pub fn compare(
     let has_expired = |key: &Version, database: &Database| {
         key.lease != 0
             && key.mod_revision <= revision
-            && database.lease(key.lease).is_none()
+            && database.lease_ttl(key.lease).is_none()
     };
     let identity = |key: &Version| {
         (
@@ -85,7 +85,7 @@ pub fn compare(
         match (&copied, &original.current, &original.at_revision) {
             (Some(copied), Some(current), _)
                 if identity(copied) == identity(current)
-                    && copied.has_value_of(current) =>
+                    && copied.has_same_value(current) =>
             {
                 result.equal += 1
             }
@@ -104,7 +104,7 @@ pub fn compare(
         Ok(())
     })?;
     for (id, ttl) in &source.leases {
-        match copy.lease(*id) {
+        match copy.lease_ttl(*id) {
             None => result.late.add(format!("lease {id:x}")),
             Some(copied) if copied < *ttl => {
                 result.different.add(format!("lease {id:x}"))

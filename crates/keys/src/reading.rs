@@ -13,7 +13,7 @@ use prost::Message;
 use sha2::{Digest, Sha256};
 
 use crate::auth::{AuthData, StoredUser};
-use crate::database::{Revision, Version};
+use crate::database::{StoredRevision, Version};
 use crate::pages::{Bucket, Pages, Pair};
 use crate::report::User;
 use crate::scratch::SpillBuffer;
@@ -27,7 +27,7 @@ const MIN_PAGE_SIZE: usize = 512;
 
 /// The hasher with which values are compared. Its key is random, so no client can craft two values
 /// that collide.
-static HASH: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+static VALUE_HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 /// Selects which keys to keep while reading a database, and how to read it.
 #[derive(Clone, Debug, Default)]
@@ -39,7 +39,7 @@ pub struct ReadFilter {
     /// Whether `prefix` must match the whole key.
     pub is_exact: bool,
     /// Whether values are kept too. They take up space in a temporary file.
-    pub values: bool,
+    pub keeps_values: bool,
     /// Whether the input stream verifies the snapshot's checksum itself, so that the reader can
     /// skip it.
     pub skips_checksum: bool,
@@ -54,11 +54,11 @@ impl ReadFilter {
 
     /// Selects the single `key` with its value if one is given, and otherwise the keys with
     /// `prefix`. Both are escaped as described in [`crate::text`].
-    pub fn of(prefix: &str, key: Option<&str>, values: bool) -> Self {
+    pub fn for_prefix_or_key(prefix: &str, key: Option<&str>, values: bool) -> Self {
         ReadFilter {
-            prefix: crate::text::bytes(key.unwrap_or(prefix)),
+            prefix: crate::text::unescape(key.unwrap_or(prefix)),
             is_exact: key.is_some(),
-            values: values || key.is_some(),
+            keeps_values: values || key.is_some(),
             ..ReadFilter::default()
         }
     }
@@ -90,7 +90,7 @@ pub(crate) struct StoredLease {
 
 /// Parses a key of the `key` bucket into its main revision, its sub-revision, and whether it is a
 /// tombstone.
-pub(crate) fn revision(name: &[u8]) -> Option<(i64, i64, bool)> {
+pub(crate) fn parse_revision_key(name: &[u8]) -> Option<(i64, i64, bool)> {
     let (main, rest) = name.split_first_chunk()?;
     let (sub, mark) = rest.strip_prefix(b"_")?.split_first_chunk()?;
     // A user name can have the same length and layout, but begins with a letter.
@@ -106,39 +106,45 @@ pub(crate) fn revision(name: &[u8]) -> Option<(i64, i64, bool)> {
 
 /// The records collected from all pages, including free pages.
 struct PageRecords<'a> {
-    wanted: &'a ReadFilter,
+    filter: &'a ReadFilter,
     revisions: Sorter,
     values: SpillBuffer,
     /// The entries of buckets other than `key`, and the newest revision on each page.
-    others: SpillBuffer,
+    other_records: SpillBuffer,
 }
 
 impl PageRecords<'_> {
-    fn note(&mut self, pair: &Pair<'_>) -> io::Result<()> {
+    fn add_pair(&mut self, pair: &Pair<'_>) -> io::Result<()> {
         let (page, inline_bucket) = (pair.page as i64, pair.inside as i64);
         // `etcdutl snapshot restore --bump-revision` stores the new revision with an empty record.
-        if let (Some((main @ 1.., 0, false)), []) = (revision(pair.key), pair.value) {
-            return self.others.record(&[page, inline_bucket, main, 0], &[]);
+        if let (Some((main @ 1.., 0, false)), []) =
+            (parse_revision_key(pair.key), pair.value)
+        {
+            return self
+                .other_records
+                .append_record(&[page, inline_bucket, main, 0], &[]);
         }
-        let decoded = revision(pair.key).and_then(|(main, sub, is_tombstone)| {
-            let stored = StoredKey::decode(pair.value).ok()?;
-            let is_consistent = match is_tombstone {
-                true => stored.version == 0,
-                false => stored.version > 0 && stored.mod_revision == main,
-            };
-            (is_consistent && main > 0 && !stored.key.is_empty())
-                .then_some((main, sub, stored))
-        });
+        let decoded =
+            parse_revision_key(pair.key).and_then(|(main, sub, is_tombstone)| {
+                let stored = StoredKey::decode(pair.value).ok()?;
+                let is_consistent = match is_tombstone {
+                    true => stored.version == 0,
+                    false => stored.version > 0 && stored.mod_revision == main,
+                };
+                (is_consistent && main > 0 && !stored.key.is_empty())
+                    .then_some((main, sub, stored))
+            });
         let Some((main, sub, stored)) = decoded else {
             let numbers = [page, inline_bucket, 0, pair.key.len() as i64];
             return self
-                .others
-                .record(&numbers, &[pair.key, pair.value].concat());
+                .other_records
+                .append_record(&numbers, &[pair.key, pair.value].concat());
         };
         if pair.is_last {
-            self.others.record(&[page, inline_bucket, main, 0], &[])?;
+            self.other_records
+                .append_record(&[page, inline_bucket, main, 0], &[])?;
         }
-        if !self.wanted.includes(&stored.key) {
+        if !self.filter.includes(&stored.key) {
             return Ok(());
         }
         let version = Version {
@@ -148,18 +154,18 @@ impl PageRecords<'_> {
             lease: stored.lease,
             value_bytes: stored.value.len() as u64,
             stored_bytes: pair.bytes(),
-            hash: HASH.hash_one(&stored.value),
-            value_at: self.values.length(),
+            hash: VALUE_HASHER.hash_one(&stored.value),
+            value_offset: self.values.length(),
         };
-        if self.wanted.values {
+        if self.filter.keeps_values {
             self.values.append(&stored.value)?;
         }
-        let revision = Revision {
+        let revision = StoredRevision {
             version,
-            sub,
+            sub_revision: sub,
             page: pair.page,
         };
-        self.revisions.add((stored.key, revision.numbers()))
+        self.revisions.add((stored.key, revision.to_sort_fields()))
     }
 }
 
@@ -175,10 +181,10 @@ impl Database {
         scratch: &Scratch,
     ) -> Result<Self, KeysError> {
         let mut records = PageRecords {
-            wanted: filter,
+            filter,
             revisions: Sorter::new(scratch),
             values: SpillBuffer::new(scratch),
-            others: SpillBuffer::new(scratch),
+            other_records: SpillBuffer::new(scratch),
         };
         let (mut pages, mut sum, mut length) = (Pages::default(), Sha256::new(), 0);
         let mut piece = Vec::with_capacity(READ_CHUNK_BYTES);
@@ -192,7 +198,7 @@ impl Database {
             if !filter.skips_checksum {
                 sum.update(whole_pages);
             }
-            pages.visit(whole_pages, Some(&mut |pair| records.note(pair)))?;
+            pages.visit(whole_pages, Some(&mut |pair| records.add_pair(pair)))?;
             if piece.len() < READ_CHUNK_BYTES || pages.is_other {
                 break rest;
             }
@@ -208,9 +214,9 @@ impl Database {
             auth: AuthData::default(),
             tree: pages.tree()?,
             revisions: records.revisions,
-            values: filter.values.then_some(records.values),
+            values: filter.keeps_values.then_some(records.values),
         };
-        database.load_live_records(&records.others)?;
+        database.load_live_records(&records.other_records)?;
         match filter.skips_checksum
             || checksum.is_empty()
             || *checksum == sum.finalize()[..]
@@ -239,7 +245,7 @@ impl Database {
                 }
                 (Bucket::Keys, _) => self.revision = self.revision.max(newest),
                 (Bucket::Meta, b"scheduledCompactRev" | b"finishedCompactRev") => {
-                    let (main, ..) = revision(value)
+                    let (main, ..) = parse_revision_key(value)
                         .ok_or_else(|| damaged("has a damaged revision"))?;
                     self.compacted = self.compacted.max(main);
                 }

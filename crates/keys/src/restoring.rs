@@ -24,9 +24,9 @@ const MAX_WRITES_PER_TXN: usize = 100;
 pub const MAX_TXN_BYTES: u64 = 256 << 10;
 /// The size limit for one list of key names in a tally. The lists of all reasons together must fit
 /// into one entry of the state store.
-const NAMED_BYTES: usize = 24_000;
+const MAX_NAMED_LIST_BYTES: usize = 24_000;
 /// The size limit for one list of key names in `Tally::listed`, as opposed to `Tally::named`.
-const LISTED_BYTES: usize = 8_000;
+const MAX_LISTED_LIST_BYTES: usize = 8_000;
 
 impl PrefixOrder {
     /// Returns all prefixes to restore. The empty prefix stands for the whole keyspace.
@@ -35,14 +35,14 @@ impl PrefixOrder {
     }
 
     /// Returns the filter for the keys that this restore has to read.
-    pub fn wanted(&self, keeps_values: bool) -> ReadFilter {
+    pub fn read_filter(&self, keeps_values: bool) -> ReadFilter {
         ReadFilter {
             more_prefixes: self
                 .more_prefixes
                 .iter()
-                .map(|it| text::bytes(it))
+                .map(|it| text::unescape(it))
                 .collect(),
-            ..ReadFilter::of(&self.prefix, None, keeps_values)
+            ..ReadFilter::for_prefix_or_key(&self.prefix, None, keeps_values)
         }
     }
 }
@@ -65,13 +65,13 @@ pub type Transact<'a> = &'a mut dyn FnMut(&[Write]) -> io::Result<Result<(), Key
 
 /// How a key differs from the backup.
 #[derive(Clone, Copy)]
-struct Change {
+struct RequiredChange {
     from: Option<Version>,
     to: Option<Version>,
     drops_lease: bool,
 }
 
-impl Change {
+impl RequiredChange {
     /// Whether the change detaches the key from the lease that holds it in the cluster.
     fn takes_from_lease(&self) -> bool {
         let lease = |it: Option<Version>| it.map_or(0, |it| it.lease);
@@ -110,9 +110,9 @@ impl Tally {
         use KeyRemark::{Changed, Compacted, LeaseDropped, LeaseEnded, TooLarge};
         let (lists, limit) = match why {
             Changed | LeaseEnded | LeaseDropped | Compacted | TooLarge => {
-                (&mut self.named, NAMED_BYTES)
+                (&mut self.named, MAX_NAMED_LIST_BYTES)
             }
-            _ => (&mut self.listed, LISTED_BYTES),
+            _ => (&mut self.listed, MAX_LISTED_LIST_BYTES),
         };
         let index = lists
             .iter()
@@ -136,7 +136,7 @@ impl Tally {
         list.count += 1;
     }
 
-    fn count(&mut self, key: &[u8], change: &Change) {
+    fn count_change(&mut self, key: &[u8], change: &RequiredChange) {
         let (count, remark) = match (change.from, change.to) {
             (_, None) => (&mut self.deleted, KeyRemark::Deleted),
             (None, _) => (&mut self.added, KeyRemark::Added),
@@ -190,8 +190,8 @@ struct ComparedKey<'a> {
     name: &'a [u8],
     /// How many keys of the backup sort before this key.
     position: u64,
-    saved: Option<Version>,
-    key: Key,
+    in_backup: Option<Version>,
+    in_cluster: Key,
 }
 
 /// One pass over the keys of a prefix.
@@ -213,7 +213,7 @@ impl Restore<'_> {
     }
 
     /// Returns the tally that a pass starts with. It counts the recorded deletions of keys that are
-    /// not in the backup, which [`Self::each_key`] skips.
+    /// not in the backup, which [`Self::for_each_key`] skips.
     fn initial_tally(&self) -> Tally {
         Tally {
             deleted: self.deletions.map_or(0, |it| it.new_keys),
@@ -222,7 +222,7 @@ impl Restore<'_> {
     }
 
     /// Visits the keys of both databases in order. A recorded deletion counts as a change after the preview.
-    fn each_key(
+    fn for_each_key(
         &self,
         visit: &mut dyn FnMut(ComparedKey<'_>) -> io::Result<()>,
     ) -> io::Result<()> {
@@ -246,8 +246,8 @@ impl Restore<'_> {
                 visit(ComparedKey {
                     name,
                     position,
-                    saved,
-                    key,
+                    in_backup: saved,
+                    in_cluster: key,
                 })
             })
     }
@@ -268,12 +268,12 @@ impl Restore<'_> {
             runs: Vec::new(),
             new_keys: self.initial_tally().deleted,
         };
-        self.each_key(&mut |compared| {
-            let key = compared.key;
+        self.for_each_key(&mut |compared| {
+            let key = compared.in_cluster;
             if key.current.is_some() || key.last_changed_revision <= self.order.revision {
                 return Ok(());
             }
-            if compared.saved.is_some() {
+            if compared.in_backup.is_some() {
                 deletions.push(compared.position);
             } else if self.order.delete_new && key.at_revision.is_some() {
                 deletions.new_keys += 1;
@@ -289,26 +289,31 @@ impl Restore<'_> {
         &self,
         compared: ComparedKey<'_>,
         tally: &mut Tally,
-    ) -> Option<Change> {
+    ) -> Option<RequiredChange> {
         let ComparedKey {
-            name, saved, key, ..
+            name,
+            in_backup: saved,
+            in_cluster: key,
+            ..
         } = compared;
         let order = self.order;
         if saved.is_none() && !order.delete_new {
             tally.kept += u64::from(key.current.is_some());
             return None;
         }
-        let has_lease_expired = saved
-            .is_some_and(|it| it.lease != 0 && self.cluster.lease(it.lease).is_none());
+        let has_lease_expired = saved.is_some_and(|it| {
+            it.lease != 0 && self.cluster.lease_ttl(it.lease).is_none()
+        });
         let matches_backup = |it: Option<Version>| match (saved, it) {
             // If the backup's lease has expired, only the value is compared: the key's owner may
             // have attached a new lease, which must stay.
             (Some(saved), Some(it)) => {
-                saved.has_value_of(&it) && (has_lease_expired || saved.lease == it.lease)
+                saved.has_same_value(&it)
+                    && (has_lease_expired || saved.lease == it.lease)
             }
             (saved, it) => saved == it,
         };
-        let mut change = Change {
+        let mut change = RequiredChange {
             from: key.at_revision,
             to: saved,
             drops_lease: has_lease_expired,
@@ -326,7 +331,7 @@ impl Restore<'_> {
             change.from = key
                 .at_revision
                 .or(existing.map(|it| Version { lease: 0, ..it }));
-            tally.count(name, &change);
+            tally.count_change(name, &change);
         } else if key.last_changed_revision > order.revision {
             tally.add_remark(name, KeyRemark::Changed);
         } else if change.takes_from_lease() && !order.overwrite_leased {
@@ -356,7 +361,7 @@ impl Restore<'_> {
         let mut unmatched: Vec<_> = self
             .order
             .prefixes()
-            .map(|it| (it, text::bytes(it)))
+            .map(|it| (it, text::unescape(it)))
             .collect();
         self.backup
             .zip_keys(self.cluster, 0, &mut |name, (saved, key)| {
@@ -376,9 +381,9 @@ impl Restore<'_> {
     /// If a temporary file cannot be read.
     pub fn preview(&self) -> io::Result<(Tally, u64)> {
         let (mut tally, mut growth) = (self.initial_tally(), Growth::default());
-        self.each_key(&mut |compared| {
+        self.for_each_key(&mut |compared| {
             if let Some(change) = self.required_change(compared, &mut tally) {
-                tally.count(compared.name, &change);
+                tally.count_change(compared.name, &change);
                 growth.append(change.bytes());
             }
             Ok(())
@@ -398,7 +403,7 @@ impl Restore<'_> {
         progress: &mut dyn FnMut(&Tally),
     ) -> io::Result<Tally> {
         let (mut tally, mut batch, mut bytes) = (self.initial_tally(), Vec::new(), 0);
-        self.each_key(&mut |compared| {
+        self.for_each_key(&mut |compared| {
             let Some(change) = self.required_change(compared, &mut tally) else {
                 return Ok(());
             };
@@ -419,7 +424,7 @@ impl Restore<'_> {
     /// keys are isolated.
     fn write(
         &self,
-        batch: &mut [(Vec<u8>, Change)],
+        batch: &mut [(Vec<u8>, RequiredChange)],
         transact: Transact<'_>,
         tally: &mut Tally,
     ) -> io::Result<()> {
@@ -444,7 +449,7 @@ impl Restore<'_> {
         });
         let written = transact(&writes.collect::<io::Result<Vec<_>>>()?)?;
         match (written, &mut *batch) {
-            (Ok(()), all) => all.iter().for_each(|(key, it)| tally.count(key, it)),
+            (Ok(()), all) => all.iter().for_each(|(key, it)| tally.count_change(key, it)),
             (Err(KeyRemark::LeaseEnded), [(_, change)])
                 if self.order.drop_ended_leases && !change.drops_lease =>
             {

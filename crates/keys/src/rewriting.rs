@@ -9,8 +9,8 @@ use prost::Message;
 use crate::Scratch;
 use crate::auth::{self, AuthData};
 use crate::changes::ChangeLog;
-use crate::pages::bulk::{Entry, Reader, Visit, Writer, damaged};
-use crate::reading::{StoredKey, StoredLease, revision};
+use crate::pages::bulk::{Entry, EntryVisitor, Reader, Writer, damaged_error};
+use crate::reading::{StoredKey, StoredLease, parse_revision_key};
 use crate::sorting::Sorter;
 
 /// The TTL given to a lease whose real TTL is unknown, because the lease expired or its cluster was
@@ -28,7 +28,8 @@ pub enum Leases {
 
 /// Returns the compaction revision stored in the `meta` bucket, or 0 if there is none.
 pub(crate) fn compacted_revision(meta: &BTreeMap<Vec<u8>, Vec<u8>>) -> i64 {
-    let marks = COMPACTION_META_KEYS.map(|key| Some(revision(meta.get(key)?)?.0));
+    let marks =
+        COMPACTION_META_KEYS.map(|key| Some(parse_revision_key(meta.get(key)?)?.0));
     marks.into_iter().max().flatten().unwrap_or_default()
 }
 
@@ -60,7 +61,7 @@ pub fn compact(database: &File, leases: Leases, scratch: &Scratch) -> io::Result
 ///
 /// Those of [`compact`], and if a revision up to the target is missing, or the database is
 /// compacted beyond the target.
-pub fn recover(
+pub fn rewrite_to_revision(
     database: &File,
     changes: &ChangeLog,
     leases: Leases,
@@ -77,12 +78,12 @@ pub struct Rewritten {
     pub keys_with_unknown_ttl: u64,
 }
 
-/// Acts like [`recover`] if `changes` is given, and like [`compact`] otherwise. If `users` is
+/// Acts like [`rewrite_to_revision`] if `changes` is given, and like [`compact`] otherwise. If `users` is
 /// given, it replaces the database's users and roles.
 ///
 /// # Errors
 ///
-/// The same as for [`recover`] and [`compact`].
+/// The same as for [`rewrite_to_revision`] and [`compact`].
 pub fn rewrite(
     database: &File,
     changes: Option<&ChangeLog>,
@@ -92,7 +93,7 @@ pub fn rewrite(
 ) -> io::Result<Rewritten> {
     let (reader, mut writer) = (Reader::open(database)?, Writer::new(scratch.file()?)?);
     let buckets = BTreeMap::from_iter(reader.buckets()?);
-    let meta = buckets.get(&b"meta"[..]).ok_or_else(damaged)?;
+    let meta = buckets.get(&b"meta"[..]).ok_or_else(damaged_error)?;
     let mut meta = BTreeMap::from_iter(reader.collect(meta)?);
     let compacted = compacted_revision(&meta);
     let mut copied = CopiedKeys::default();
@@ -105,16 +106,18 @@ pub fn rewrite(
         }
         match (&name[..], changes) {
             (b"key", _) => {
-                let records = |visit: Visit<'_>| match changes {
-                    Some(log) => scan_changed(&reader, bucket, compacted, log, visit),
+                let records = |visit: EntryVisitor<'_>| match changes {
+                    Some(log) => {
+                        scan_with_changes(&reader, bucket, compacted, log, visit)
+                    }
                     None => reader.scan(bucket, visit),
                 };
-                copied = copy_current(&records, leases, scratch, &mut writer)?;
+                copied = copy_current_keys(&records, leases, scratch, &mut writer)?;
             }
             (b"lease", _) if leases == Leases::Drop => {}
             (b"lease", Some(log)) => {
                 let mut lease_entries =
-                    with_leases(reader.collect(bucket)?, &copied.leases, log)?;
+                    with_recorded_leases(reader.collect(bucket)?, &copied.leases, log)?;
                 // Add any lease that keys refer to but that is missing, because etcd would never
                 // expire those keys.
                 for (id, keys) in &copied.leases {
@@ -149,14 +152,14 @@ pub fn rewrite(
 
 /// Visits the key records of a database, followed by the later records of the change log, up to the
 /// log's target revision.
-fn scan_changed(
+fn scan_with_changes(
     reader: &Reader<'_>,
     bucket: &[u8],
     compacted: i64,
     changes: &ChangeLog,
-    visit: Visit<'_>,
+    visit: EntryVisitor<'_>,
 ) -> io::Result<()> {
-    if compacted > changes.target {
+    if compacted > changes.target_revision {
         let why = format!("the full backup is compacted up to revision {compacted}");
         return Err(io::Error::other(why));
     }
@@ -164,9 +167,9 @@ fn scan_changed(
     // new cluster is at revision 1 without any record.
     let mut last_revision = compacted.max(1);
     reader.scan(bucket, &mut |key, value| {
-        let (main, ..) = revision(key).ok_or_else(damaged)?;
+        let (main, ..) = parse_revision_key(key).ok_or_else(damaged_error)?;
         last_revision = last_revision.max(main);
-        match main <= changes.target {
+        match main <= changes.target_revision {
             true => visit(key, value),
             false => Ok(()),
         }
@@ -184,7 +187,7 @@ fn scan_changed(
         }
         Ok(())
     })?;
-    match last_revision < changes.target {
+    match last_revision < changes.target_revision {
         true => Err(io::Error::other(format!(
             "revision {} is missing",
             last_revision + 1
@@ -202,7 +205,7 @@ fn lease_entry(id: i64, ttl: i64) -> Entry {
 
 /// Returns the entries of the `lease` bucket, plus each lease that has keys attached and whose TTL
 /// the change log recorded.
-fn with_leases(
+fn with_recorded_leases(
     stored: Vec<Entry>,
     attached_key_counts: &BTreeMap<i64, u64>,
     changes: &ChangeLog,
@@ -226,8 +229,8 @@ struct CopiedKeys {
 }
 
 /// Copies the newest record of each key that exists.
-fn copy_current(
-    records: &dyn Fn(Visit<'_>) -> io::Result<()>,
+fn copy_current_keys(
+    records: &dyn Fn(EntryVisitor<'_>) -> io::Result<()>,
     leases: Leases,
     scratch: &Scratch,
     writer: &mut Writer,
@@ -244,9 +247,9 @@ fn copy_current(
     sorter.end_run()?;
     let (mut rows, mut is_current) = (sorter.sorted()?, vec![false; count as usize]);
     let mut copied = CopiedKeys::default();
-    while let Some(key) = rows.key().map(<[u8]>::to_vec) {
-        while let Some((_, [position, is_kept, lease, ..])) = rows.next_of(&key)? {
-            if is_kept == 1 && rows.key() != Some(&key) {
+    while let Some(key) = rows.peek_key().map(<[u8]>::to_vec) {
+        while let Some((_, [position, is_kept, lease, ..])) = rows.next_with_key(&key)? {
+            if is_kept == 1 && rows.peek_key() != Some(&key) {
                 is_current[position as usize] = true;
                 if lease != 0 {
                     *copied.leases.entry(lease).or_default() += 1;
@@ -256,7 +259,7 @@ fn copy_current(
     }
     let mut is_current = is_current.into_iter();
     records(&mut |key, value| {
-        let (main, sub, _) = revision(key).ok_or_else(damaged)?;
+        let (main, sub, _) = parse_revision_key(key).ok_or_else(damaged_error)?;
         copied.revision = main;
         match (is_current.next(), is_current.len()) {
             (Some(true), _) => writer.put(key, value),

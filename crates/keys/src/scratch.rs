@@ -34,8 +34,8 @@ impl Scratch {
 pub(crate) struct SpillBuffer {
     scratch: Scratch,
     file: Option<File>,
-    in_file: u64,
-    rest: Vec<u8>,
+    spilled_bytes: u64,
+    in_memory: Vec<u8>,
 }
 
 impl SpillBuffer {
@@ -43,21 +43,21 @@ impl SpillBuffer {
         SpillBuffer {
             scratch: scratch.clone(),
             file: None,
-            in_file: 0,
-            rest: Vec::new(),
+            spilled_bytes: 0,
+            in_memory: Vec::new(),
         }
     }
 
     pub(crate) fn length(&self) -> u64 {
-        self.in_file + self.rest.len() as u64
+        self.spilled_bytes + self.in_memory.len() as u64
     }
 
     pub(crate) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.rest.extend_from_slice(bytes);
-        if self.rest.len() < SPILL_THRESHOLD_BYTES {
+        self.in_memory.extend_from_slice(bytes);
+        if self.in_memory.len() < SPILL_THRESHOLD_BYTES {
             return Ok(());
         }
-        self.write_out().map_err(|why| {
+        self.spill().map_err(|why| {
             let directory = self.scratch.directory.display();
             io::Error::other(format!(
                 "cannot write a temporary file in {directory}: {why}"
@@ -65,7 +65,7 @@ impl SpillBuffer {
         })
     }
 
-    fn write_out(&mut self) -> io::Result<()> {
+    fn spill(&mut self) -> io::Result<()> {
         let file = match &mut self.file {
             Some(file) => file,
             none => none.insert(self.scratch.file()?),
@@ -80,50 +80,60 @@ impl SpillBuffer {
                 "less than {limit} MB are free. Free up disk space, or name a longer prefix"
             )));
         }
-        file.write_all_at(&self.rest, self.in_file)?;
-        self.in_file += self.rest.len() as u64;
-        self.rest.clear();
+        file.write_all_at(&self.in_memory, self.spilled_bytes)?;
+        self.spilled_bytes += self.in_memory.len() as u64;
+        self.in_memory.clear();
         Ok(())
     }
 
     /// Appends one record: the numbers, followed by the length-prefixed bytes.
-    pub(crate) fn record(&mut self, numbers: &[i64], bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn append_record(
+        &mut self,
+        numbers: &[i64],
+        bytes: &[u8],
+    ) -> io::Result<()> {
         for number in numbers.iter().chain(&[bytes.len() as i64]) {
-            self.rest.extend_from_slice(&number.to_le_bytes());
+            self.in_memory.extend_from_slice(&number.to_le_bytes());
         }
         self.append(bytes)
     }
 
-    pub(crate) fn part(&self, range: Range<u64>) -> RangeReader<'_> {
-        RangeReader { tape: self, range }
+    pub(crate) fn range_reader(&self, range: Range<u64>) -> RangeReader<'_> {
+        RangeReader {
+            buffer: self,
+            range,
+        }
     }
 
     pub(crate) fn records(&self, range: Range<u64>) -> Records<'_> {
-        Records(BufReader::new(self.part(range)))
+        Records(BufReader::new(self.range_reader(range)))
     }
 }
 
 /// A reader for a byte range of a [`SpillBuffer`].
 pub(crate) struct RangeReader<'a> {
-    tape: &'a SpillBuffer,
+    buffer: &'a SpillBuffer,
     range: Range<u64>,
 }
 
 impl Read for RangeReader<'_> {
     fn read(&mut self, output: &mut [u8]) -> io::Result<usize> {
-        let (buffer, offset) = (self.tape, self.range.start);
+        let (buffer, offset) = (self.buffer, self.range.start);
         let length = (self.range.end - offset).min(output.len() as u64) as usize;
         let output = &mut output[..length];
         let read = match &buffer.file {
-            Some(file) if offset < buffer.in_file => file.read_at(output, offset)?,
-            _ => (&buffer.rest[(offset - buffer.in_file) as usize..]).read(output)?,
+            Some(file) if offset < buffer.spilled_bytes => {
+                file.read_at(output, offset)?
+            }
+            _ => (&buffer.in_memory[(offset - buffer.spilled_bytes) as usize..])
+                .read(output)?,
         };
         self.range.start += read as u64;
         Ok(read)
     }
 }
 
-/// Reads what [`SpillBuffer::record`] wrote.
+/// Reads what [`SpillBuffer::append_record`] wrote.
 pub(crate) struct Records<'a>(BufReader<RangeReader<'a>>);
 
 impl Records<'_> {

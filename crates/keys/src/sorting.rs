@@ -14,19 +14,19 @@ const RUN_BYTES: usize = if cfg!(test) { 2000 } else { 2 << 20 };
 pub(crate) type Row = (Vec<u8>, [i64; 10]);
 
 pub(crate) struct Sorter {
-    tape: SpillBuffer,
+    spilled_rows: SpillBuffer,
     runs: Vec<Range<u64>>,
     rows: Vec<Row>,
-    bytes: usize,
+    buffered_bytes: usize,
 }
 
 impl Sorter {
     pub(crate) fn new(scratch: &Scratch) -> Self {
         Sorter {
-            tape: SpillBuffer::new(scratch),
+            spilled_rows: SpillBuffer::new(scratch),
             runs: Vec::new(),
             rows: Vec::new(),
-            bytes: 0,
+            buffered_bytes: 0,
         }
     }
 
@@ -35,9 +35,9 @@ impl Sorter {
             // Allocate the whole run at once, because growing the vector would fragment the heap.
             self.rows.reserve_exact(RUN_BYTES / size_of::<Row>() + 1);
         }
-        self.bytes += size_of::<Row>() + row.0.len();
+        self.buffered_bytes += size_of::<Row>() + row.0.len();
         self.rows.push(row);
-        match self.bytes < RUN_BYTES {
+        match self.buffered_bytes < RUN_BYTES {
             true => Ok(()),
             false => self.end_run(),
         }
@@ -46,19 +46,22 @@ impl Sorter {
     /// Sorts the buffered rows and writes them out as one run. The caller must call this after
     /// adding the last row.
     pub(crate) fn end_run(&mut self) -> io::Result<()> {
-        let start = self.tape.length();
+        let start = self.spilled_rows.length();
         self.rows.sort_unstable();
         for (key, numbers) in std::mem::take(&mut self.rows) {
-            self.tape.record(&numbers, &key)?;
+            self.spilled_rows.append_record(&numbers, &key)?;
         }
-        self.runs.push(start..self.tape.length());
-        self.bytes = 0;
+        self.runs.push(start..self.spilled_rows.length());
+        self.buffered_bytes = 0;
         Ok(())
     }
 
-    pub(crate) fn sorted(&self) -> io::Result<Sorted<'_>> {
-        let runs = self.runs.iter().map(|run| self.tape.records(run.clone()));
-        let mut sorted = Sorted {
+    pub(crate) fn sorted(&self) -> io::Result<SortedRows<'_>> {
+        let runs = self
+            .runs
+            .iter()
+            .map(|run| self.spilled_rows.records(run.clone()));
+        let mut sorted = SortedRows {
             runs: runs.collect(),
             heads: BinaryHeap::new(),
         };
@@ -67,12 +70,12 @@ impl Sorter {
     }
 }
 
-pub(crate) struct Sorted<'a> {
+pub(crate) struct SortedRows<'a> {
     runs: Vec<Records<'a>>,
     heads: BinaryHeap<Reverse<(Row, usize)>>,
 }
 
-impl Sorted<'_> {
+impl SortedRows<'_> {
     fn refill(&mut self, run: usize) -> io::Result<()> {
         if let Some((numbers, key)) = self.runs[run].next()? {
             self.heads.push(Reverse(((key, numbers), run)));
@@ -81,13 +84,13 @@ impl Sorted<'_> {
     }
 
     /// The key of the next row.
-    pub(crate) fn key(&self) -> Option<&[u8]> {
+    pub(crate) fn peek_key(&self) -> Option<&[u8]> {
         self.heads.peek().map(|Reverse(((key, _), _))| &key[..])
     }
 
     /// Takes the next row if it has this key, and otherwise returns `None`.
-    pub(crate) fn next_of(&mut self, key: &[u8]) -> io::Result<Option<Row>> {
-        if self.key() == Some(key)
+    pub(crate) fn next_with_key(&mut self, key: &[u8]) -> io::Result<Option<Row>> {
+        if self.peek_key() == Some(key)
             && let Some(Reverse((row, run))) = self.heads.pop()
         {
             self.refill(run)?;

@@ -12,11 +12,11 @@ use crate::{Database, KeysError, ReadFilter, Scratch, key_listing, text, usage};
 
 /// Builds a database file with one leaf page for each put. Each put is a key and the length of its
 /// value; length 0 deletes the key.
-fn file(history: &[(&str, usize)]) -> Vec<u8> {
+fn database_file(history: &[(&str, usize)]) -> Vec<u8> {
     let pairs = (2_i64..).zip(history).map(|(revision, (key, length))| {
         let mark: &[u8] = if *length == 0 { b"t" } else { b"" };
         let stored = StoredKey {
-            key: text::bytes(key),
+            key: text::unescape(key),
             mod_revision: revision,
             version: (*length > 0).into(),
             value: vec![b'v'; *length],
@@ -35,7 +35,7 @@ fn read_with(
 ) -> Result<Database, KeysError> {
     let filter = ReadFilter {
         prefix: prefix.into(),
-        values: true,
+        keeps_values: true,
         ..ReadFilter::default()
     };
     let directory = std::env::temp_dir();
@@ -49,7 +49,7 @@ fn read_with(
     )
 }
 
-fn names(file: &[u8]) -> Result<String, String> {
+fn key_names(file: &[u8]) -> Result<String, String> {
     let database = read_with(file, "", 0).map_err(|why| why.to_string())?;
     let mut names = Vec::new();
     let mut on_line = |line| {
@@ -58,14 +58,14 @@ fn names(file: &[u8]) -> Result<String, String> {
         }
         Ok(())
     };
-    key_listing::keys(&database, u64::MAX, &mut on_line).unwrap();
+    key_listing::list_keys(&database, u64::MAX, &mut on_line).unwrap();
     Ok(names.join(" "))
 }
 
 #[test]
 fn damage_is_named_with_its_place() {
-    let intact = file(&[("b", 9), ("a", 9)]);
-    assert_eq!(names(&intact).unwrap(), "a b");
+    let intact = database_file(&[("b", 9), ("a", 9)]);
+    assert_eq!(key_names(&intact).unwrap(), "a b");
     let second_leaf_offset = 5 * PAGE;
     for (at, what) in [
         (0, "is missing"),
@@ -76,29 +76,29 @@ fn damage_is_named_with_its_place() {
         let mut damaged = intact.clone();
         damaged[second_leaf_offset + at] ^= 0x7f;
         assert_eq!(
-            names(&damaged).unwrap_err(),
+            key_names(&damaged).unwrap_err(),
             format!("page 5 of its database, at byte 20480, {what}")
         );
     }
     assert!(
-        names(&intact[..second_leaf_offset])
+        key_names(&intact[..second_leaf_offset])
             .unwrap_err()
             .starts_with("page 5")
     );
     let mut snapshot = [&intact[..], &Sha256::digest(&intact)].concat();
-    assert_eq!(names(&snapshot).unwrap(), "a b");
+    assert_eq!(key_names(&snapshot).unwrap(), "a b");
     snapshot[second_leaf_offset + 60] ^= 1;
-    assert!(names(&snapshot).unwrap_err().contains("checksum"));
+    assert!(key_names(&snapshot).unwrap_err().contains("checksum"));
 }
 
 #[test]
 fn no_changed_byte_of_a_snapshot_goes_unnoticed() {
-    let whole = file(&[("a", 5000), ("b", 9), ("a", 0)]);
+    let whole = database_file(&[("a", 5000), ("b", 9), ("a", 0)]);
     let mut snapshot = [&whole[..], &Sha256::digest(&whole)].concat();
     for at in (0..snapshot.len()).filter(|at| at % PAGE < 100) {
         for bits in [1, 0x80, 0xff] {
             snapshot[at] ^= bits;
-            assert!(names(&snapshot).is_err(), "{at} {bits}");
+            assert!(key_names(&snapshot).is_err(), "{at} {bits}");
             snapshot[at] ^= bits;
         }
     }
@@ -106,7 +106,7 @@ fn no_changed_byte_of_a_snapshot_goes_unnoticed() {
 
 #[test]
 fn a_free_page_and_a_value_that_looks_like_a_page_hide_nothing() {
-    let mut file = file(&[("free", 9), ("long", 3 * PAGE), ("short", 9)]);
+    let mut file = database_file(&[("free", 9), ("long", 3 * PAGE), ("short", 9)]);
     // Free the first leaf by removing it from its branch, and make its header claim the following
     // pages as overflow.
     file[3 * PAGE + 10] = 2;
@@ -114,12 +114,12 @@ fn a_free_page_and_a_value_that_looks_like_a_page_hide_nothing() {
     file[4 * PAGE + 12] = 3;
     file.copy_within(4 * PAGE..5 * PAGE, 6 * PAGE);
     file[6 * PAGE] = 6;
-    assert_eq!(names(&file).unwrap(), "long short");
+    assert_eq!(key_names(&file).unwrap(), "long short");
 }
 
 #[test]
 fn temporary_files_leave_room() {
-    let why = read_with(&file(&[("a", 300_000)]), "", u64::MAX)
+    let why = read_with(&database_file(&[("a", 300_000)]), "", u64::MAX)
         .err()
         .unwrap();
     assert!(why.to_string().contains("MB are free"), "{why}");
@@ -127,7 +127,7 @@ fn temporary_files_leave_room() {
 
 #[test]
 fn usage_by_prefix() {
-    let file = file(&[
+    let file = database_file(&[
         ("/a/1", 1000),
         ("/a/m/x/1", 9000),
         ("/a/z", 2000),
@@ -143,7 +143,7 @@ fn usage_by_prefix() {
         ("/none", 2, ""),
     ] {
         let database = read_with(&file, prefix, 0).unwrap();
-        let usage = usage::of(&database, prefix.as_bytes(), depth).unwrap();
+        let usage = usage::by_prefix(&database, prefix.as_bytes(), depth).unwrap();
         let rows = usage.prefixes.iter().map(|it| {
             let (now, old) = (it.bytes / 1000, it.old_bytes / 1000);
             format!("{} {} {now}+{old}", it.prefix, it.keys)
@@ -155,10 +155,10 @@ fn usage_by_prefix() {
 #[test]
 fn many_runs_are_merged_and_small_prefixes_summed_up() {
     let keys: Vec<_> = (0..200).map(|it| format!("{:02}", it * 37 % 100)).collect();
-    let file = file(&keys.iter().map(|it| (&it[..], 9)).collect::<Vec<_>>());
+    let file = database_file(&keys.iter().map(|it| (&it[..], 9)).collect::<Vec<_>>());
     let sorted: Vec<_> = (0..100).map(|it| format!("{it:02}")).collect();
-    assert_eq!(names(&file).unwrap(), sorted.join(" "));
-    let usage = usage::of(&read_with(&file, "", 0).unwrap(), b"", 1).unwrap();
+    assert_eq!(key_names(&file).unwrap(), sorted.join(" "));
+    let usage = usage::by_prefix(&read_with(&file, "", 0).unwrap(), b"", 1).unwrap();
     let others = usage.others.unwrap();
     assert_eq!(
         (usage.prefixes.len(), others.keys, usage.total.keys),
@@ -175,20 +175,20 @@ fn text_loses_nothing() {
         (b"\\x41\\\0", r"\x5cx41\\x00"),
     ] {
         assert_eq!(text::escape_bytes(bytes), written);
-        assert_eq!(text::bytes(written), bytes);
+        assert_eq!(text::unescape(written), bytes);
     }
 }
 
 #[test]
 fn usage_groups_keys_with_other_separators() {
-    let file = file(&[
+    let file = database_file(&[
         ("session:1-1", 900),
         ("session:2-1", 900),
         ("job17", 500),
         ("job18", 500),
         ("a.json", 9),
     ]);
-    let usage = usage::of(&read_with(&file, "", 0).unwrap(), b"", 2).unwrap();
+    let usage = usage::by_prefix(&read_with(&file, "", 0).unwrap(), b"", 2).unwrap();
     let rows: Vec<_> = usage
         .prefixes
         .iter()
@@ -201,7 +201,7 @@ fn usage_groups_keys_with_other_separators() {
 fn the_empty_record_of_a_bumped_revision_is_no_key_and_no_damage() {
     let name = [&1_000_000_007_i64.to_be_bytes()[..], b"_", &[0; 8]].concat();
     let file = with_leaves(&[(name, Vec::new())]);
-    assert_eq!(names(&file).unwrap(), "");
+    assert_eq!(key_names(&file).unwrap(), "");
     assert_eq!(read_with(&file, "", 0).unwrap().revision, 1_000_000_007);
 }
 
@@ -218,7 +218,12 @@ fn a_prefix_that_matches_nothing_is_found() {
         min_free_bytes: 0,
     };
     let read = |history| {
-        Database::read(&mut &file(history)[..], &order.wanted(false), &scratch).unwrap()
+        Database::read(
+            &mut &database_file(history)[..],
+            &order.read_filter(false),
+            &scratch,
+        )
+        .unwrap()
     };
     let (backup, cluster) = (
         read(&[("/a/1", 9), ("/b/1", 9), ("/c/1", 9)]),
@@ -239,8 +244,12 @@ fn a_prefix_that_matches_nothing_is_found() {
 
 #[test]
 fn digests_differ_only_where_the_keys_at_that_revision_do() {
-    let digest =
-        |history: &[_]| read_with(&file(history), "", 0).unwrap().digest(3).unwrap();
+    let digest = |history: &[_]| {
+        read_with(&database_file(history), "", 0)
+            .unwrap()
+            .digest(3)
+            .unwrap()
+    };
     let expected = digest(&[("a", 1), ("b", 2)]);
     assert_eq!(digest(&[("a", 1), ("b", 2), ("a", 0), ("c", 1)]), expected);
     assert_ne!(digest(&[("a", 1), ("b", 3)]), expected);

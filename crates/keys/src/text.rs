@@ -35,7 +35,7 @@ fn is_bidi_control(letter: char) -> bool {
 }
 
 /// Converts text with `\xNN` escapes back to bytes. This is the inverse of [`escape_bytes`].
-pub fn bytes(text: &str) -> Vec<u8> {
+pub fn unescape(text: &str) -> Vec<u8> {
     let digit = |byte: &u8| char::from(*byte).to_digit(16);
     let (mut bytes, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
     while let [first, after @ ..] = rest {
@@ -58,6 +58,6 @@ mod tests {
     fn a_key_cannot_reverse_the_text_around_it() {
         let (key, text) = ("a\u{202e}ü".as_bytes(), r"a\xe2\x80\xaeü");
         assert_eq!(super::escape_bytes(key), text);
-        assert_eq!(super::bytes(text), key);
+        assert_eq!(super::unescape(text), key);
     }
 }

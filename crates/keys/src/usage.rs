@@ -7,7 +7,7 @@ use crate::report::{PrefixUsage, Usage};
 use crate::{Database, text};
 
 /// The default number of key segments that make up a prefix.
-pub const DEPTH: u8 = 2;
+pub const DEFAULT_DEPTH: u8 = 2;
 /// How many of the largest prefixes are listed individually.
 pub(crate) const MAX_LISTED_PREFIXES: usize = 50;
 
@@ -52,7 +52,7 @@ impl PrefixUsage {
 }
 
 impl Usage {
-    fn rank(&mut self, (prefix, mut sum): (Vec<u8>, PrefixUsage)) {
+    fn insert_ranked(&mut self, (prefix, mut sum): (Vec<u8>, PrefixUsage)) {
         self.total.add(&sum);
         if sum.prefix.is_empty() || prefix.ends_with(b"/") {
             sum.prefix = text::escape_bytes(&prefix);
@@ -75,7 +75,7 @@ impl Usage {
 /// # Errors
 ///
 /// If a temporary file cannot be read.
-pub fn of(database: &Database, prefix: &[u8], depth: u8) -> io::Result<Usage> {
+pub fn by_prefix(database: &Database, prefix: &[u8], depth: u8) -> io::Result<Usage> {
     let mut usage = Usage {
         revision: database.revision,
         file_bytes: database.file_bytes,
@@ -85,10 +85,10 @@ pub fn of(database: &Database, prefix: &[u8], depth: u8) -> io::Result<Usage> {
     usage.total.prefix = text::escape_bytes(prefix);
     // Keys are visited in order, so only the prefixes of the current key can still grow.
     let mut open_groups: Vec<(Vec<u8>, PrefixUsage)> = Vec::new();
-    database.keys(0, &mut |name, key| {
+    database.for_each_key(0, &mut |name, key| {
         open_groups
             .extract_if(.., |(it, _)| !name.starts_with(it))
-            .for_each(|it| usage.rank(it));
+            .for_each(|it| usage.insert_ranked(it));
         let group_prefix = prefix_of(name, prefix.len(), depth);
         let key_usage = PrefixUsage {
             keys: key.current.is_some().into(),
@@ -112,7 +112,9 @@ pub fn of(database: &Database, prefix: &[u8], depth: u8) -> io::Result<Usage> {
         }
         Ok(())
     })?;
-    open_groups.into_iter().for_each(|it| usage.rank(it));
+    open_groups
+        .into_iter()
+        .for_each(|it| usage.insert_ranked(it));
     let total_bytes = usage.total.all_bytes().max(1) as f64;
     for row in usage
         .prefixes

@@ -36,7 +36,7 @@ pub const STREAM_KEY_HEADER: &str = "snapshot-stream-key";
 pub const PROOF_HEADER: &str = "snapshot-proof";
 
 /// The text that [`PROOF_HEADER`] carries in encrypted form.
-const PROOF: &[u8] = b"the snapshot has passed its checksum";
+const PROOF_PLAINTEXT: &[u8] = b"the snapshot has passed its checksum";
 
 /// The length of an HPKE public key, and of an encapsulated secret.
 const KEY_BYTES: usize = 32;
@@ -47,7 +47,7 @@ const LENGTH_BYTES: usize = 4;
 /// The size of the authentication tag that encryption adds to each chunk.
 const TAG_BYTES: usize = 16;
 
-const REQUEST: &[u8] = b"etcd snapshot request";
+const REQUEST_HPKE_INFO: &[u8] = b"etcd snapshot request";
 
 /// Why a snapshot cannot be sent or read.
 #[derive(Debug, thiserror::Error)]
@@ -109,11 +109,21 @@ impl SchedulerKey {
     /// Decrypts a request from the last two segments of its URL. Returns `None` if the request was
     /// not encrypted for this key.
     #[must_use]
-    pub fn read(&self, encapsulated: &str, ciphertext: &str) -> Option<SnapshotRequest> {
+    pub fn decrypt_request(
+        &self,
+        encapsulated: &str,
+        ciphertext: &str,
+    ) -> Option<SnapshotRequest> {
         let encapsulated = EncapsulatedSecret(hex::decode(encapsulated).ok()?);
         let ciphertext = hex::decode(ciphertext).ok()?;
         let mut plaintext = HPKE
-            .open(&encapsulated, REQUEST, &[], &ciphertext, &self.secret)
+            .open(
+                &encapsulated,
+                REQUEST_HPKE_INFO,
+                &[],
+                &ciphertext,
+                &self.secret,
+            )
             .ok()?;
         let path =
             (plaintext.len() > KEY_BYTES).then(|| plaintext.split_off(KEY_BYTES))?;
@@ -145,7 +155,7 @@ impl SnapshotRequest {
     /// # Errors
     ///
     /// If the request's public key is invalid.
-    pub fn answer(&self) -> Result<(Vec<u8>, SnapshotEncryptor), SealError> {
+    pub fn start_response(&self) -> Result<(Vec<u8>, SnapshotEncryptor), SealError> {
         // The path is the HPKE info, so only a party that knows the secret path can read or forge
         // the response.
         let sealer = HPKE.setup_sealer(self.path.as_bytes(), &self.recipient_key);
@@ -164,11 +174,11 @@ impl SnapshotRequest {
     ///
     /// If the request's public key is invalid.
     pub fn seal_proof(&self) -> Result<String, SealError> {
-        self.seal_header(PROOF)
+        self.seal_header(PROOF_PLAINTEXT)
     }
 
     fn seal_header(&self, value: &[u8]) -> Result<String, SealError> {
-        let (mut sealed, mut encryptor) = self.answer()?;
+        let (mut sealed, mut encryptor) = self.start_response()?;
         sealed.extend(encryptor.seal(value)?);
         Ok(hex::encode(sealed))
     }
@@ -197,7 +207,7 @@ impl StreamKey {
             path,
             recipient_key,
         }
-        .answer()?;
+        .start_response()?;
         Ok((StreamKey(secret), encapsulated, encryptor))
     }
 
@@ -223,7 +233,7 @@ impl SnapshotEncryptor {
     /// # Errors
     ///
     /// If the scheduler's key is invalid.
-    pub fn upload(url: &str) -> Result<Option<(String, Vec<u8>, Self)>, SealError> {
+    pub fn start_upload(url: &str) -> Result<Option<(String, Vec<u8>, Self)>, SealError> {
         let (Some((recipient_key, _, path)), Some((upload_url, _))) =
             (split_url(url), SnapshotDecryptor::prepare_download(url)?)
         else {
@@ -234,7 +244,7 @@ impl SnapshotEncryptor {
             path,
             recipient_key,
         }
-        .answer()?;
+        .start_response()?;
         Ok(Some((upload_url, encapsulated, encryptor)))
     }
 
@@ -247,7 +257,7 @@ impl SnapshotEncryptor {
         let overhead = data.len().div_ceil(CHUNK_BYTES) * (LENGTH_BYTES + TAG_BYTES);
         let mut sealed = Vec::with_capacity(data.len() + overhead);
         for piece in data.chunks(CHUNK_BYTES) {
-            self.add(piece, &mut sealed)?;
+            self.append_chunk(piece, &mut sealed)?;
         }
         Ok(sealed)
     }
@@ -259,11 +269,15 @@ impl SnapshotEncryptor {
     /// If the encryption fails.
     pub fn finish(mut self) -> Result<Vec<u8>, SealError> {
         let mut sealed = Vec::new();
-        self.add(&[], &mut sealed)?;
+        self.append_chunk(&[], &mut sealed)?;
         Ok(sealed)
     }
 
-    fn add(&mut self, piece: &[u8], sealed: &mut Vec<u8>) -> Result<(), SealError> {
+    fn append_chunk(
+        &mut self,
+        piece: &[u8],
+        sealed: &mut Vec<u8>,
+    ) -> Result<(), SealError> {
         let piece = self.0.seal(&[], piece)?;
         let length = u32::try_from(piece.len()).unwrap_or(u32::MAX);
         sealed.extend(length.to_be_bytes());
@@ -348,7 +362,7 @@ impl SnapshotDecryptor {
         };
         let request = [key.public.0.as_slice(), path.as_bytes()].concat();
         let (EncapsulatedSecret(encapsulated), ciphertext) =
-            HPKE.seal(REQUEST, &[], &request, &scheduler_key)?;
+            HPKE.seal(REQUEST_HPKE_INFO, &[], &request, &scheduler_key)?;
         let (encapsulated, ciphertext) =
             (hex::encode(encapsulated), hex::encode(ciphertext));
         let decryptor = SnapshotDecryptor::new(path, &key.secret);
@@ -371,8 +385,9 @@ impl SnapshotDecryptor {
     /// Whether `sealed` is a valid value of [`PROOF_HEADER`] for this request. Call this before
     /// [`Self::with_stream_key`], which replaces the key.
     #[must_use]
-    pub fn is_proof(&self, sealed: &[u8]) -> bool {
-        self.open_header(sealed).is_ok_and(|value| value == PROOF)
+    pub fn is_valid_proof(&self, sealed: &[u8]) -> bool {
+        self.open_header(sealed)
+            .is_ok_and(|value| value == PROOF_PLAINTEXT)
     }
 
     fn open_header(&self, sealed: &[u8]) -> Result<Vec<u8>, SealError> {
@@ -456,20 +471,20 @@ mod tests {
     const PATH: &str = "5f0c/etcd_snapshot.db";
 
     /// Returns the URL that an executor sends on the wire, and its decryptor for the response.
-    fn ask(key: &SchedulerKey) -> (String, SnapshotDecryptor) {
+    fn prepare_request(key: &SchedulerKey) -> (String, SnapshotDecryptor) {
         let url = key.add_to(&format!("{BASE}/{PATH}"));
         SnapshotDecryptor::prepare_download(&url).unwrap().unwrap()
     }
 
     fn read(key: &SchedulerKey, url: &str) -> Option<SnapshotRequest> {
         let (encapsulated, ciphertext) = url.strip_prefix(BASE)?[1..].split_once('/')?;
-        key.read(encapsulated, ciphertext)
+        key.decrypt_request(encapsulated, ciphertext)
     }
 
     /// Encrypts a response, and returns its parts: the first bytes, each encrypted piece, and the
     /// end marker.
-    fn sealed(request: &SnapshotRequest, pieces: &[&[u8]]) -> Vec<Vec<u8>> {
-        let (encapsulated, mut encryptor) = request.answer().unwrap();
+    fn encrypt_response(request: &SnapshotRequest, pieces: &[&[u8]]) -> Vec<Vec<u8>> {
+        let (encapsulated, mut encryptor) = request.start_response().unwrap();
         let mut parts = vec![encapsulated];
         parts.extend(pieces.iter().map(|piece| encryptor.seal(piece).unwrap()));
         parts.push(encryptor.finish().unwrap());
@@ -491,11 +506,11 @@ mod tests {
     #[test]
     fn only_the_scheduler_learns_what_is_asked_for() {
         let [key, other] = [(); 2].map(|()| SchedulerKey::new().unwrap());
-        let (url, _) = ask(&key);
+        let (url, _) = prepare_request(&key);
         assert!(!url.contains("5f0c") && !url.contains('@'), "{url}");
         assert_eq!(read(&key, &url).unwrap().path, PATH);
         assert!(read(&other, &url).is_none());
-        assert!(key.read("5f0c", "etcd_snapshot.db").is_none());
+        assert!(key.decrypt_request("5f0c", "etcd_snapshot.db").is_none());
         let base = key.add_to(BASE);
         assert_eq!(key.remove_from(&base), BASE);
         // Earlier schedulers add no key, and an operator's URL can contain a user name.
@@ -518,8 +533,8 @@ mod tests {
         let cases: [&[&[u8]]; 3] = [&[], &[b"one", b"", b"two"], &[&large, b"x"]];
         for pieces in cases {
             for read_bytes in [1, 33, 1 << 20] {
-                let (url, decryptor) = ask(&key);
-                let sent = sealed(&read(&key, &url).unwrap(), pieces).concat();
+                let (url, decryptor) = prepare_request(&key);
+                let sent = encrypt_response(&read(&key, &url).unwrap(), pieces).concat();
                 assert!(!sent.windows(16).any(|it| it == [7; 16]));
                 let data = open(decryptor, &sent, read_bytes).unwrap();
                 assert!(data == pieces.concat(), "{read_bytes} bytes at once");
@@ -530,15 +545,15 @@ mod tests {
     #[test]
     fn a_proof_holds_only_for_its_request() {
         let key = SchedulerKey::new().unwrap();
-        let [(url, decryptor), (_, other)] = [(); 2].map(|()| ask(&key));
+        let [(url, decryptor), (_, other)] = [(); 2].map(|()| prepare_request(&key));
         let request = read(&key, &url).unwrap();
         let proof = request.seal_proof().unwrap();
-        assert!(decryptor.is_proof(proof.as_bytes()));
-        assert!(!other.is_proof(proof.as_bytes()));
+        assert!(decryptor.is_valid_proof(proof.as_bytes()));
+        assert!(!other.is_valid_proof(proof.as_bytes()));
 
         let (stream_key, ..) = StreamKey::generate(PATH).unwrap();
         for forged in ["", "true", &stream_key.seal_for(&request).unwrap()] {
-            assert!(!decryptor.is_proof(forged.as_bytes()), "{forged}");
+            assert!(!decryptor.is_valid_proof(forged.as_bytes()), "{forged}");
         }
     }
 
@@ -559,16 +574,17 @@ mod tests {
         ];
         let key = SchedulerKey::new().unwrap();
         for (what, change) in changes {
-            let (url, decryptor) = ask(&key);
-            let mut sent = sealed(&read(&key, &url).unwrap(), &[b"one", b"two"]);
+            let (url, decryptor) = prepare_request(&key);
+            let mut sent =
+                encrypt_response(&read(&key, &url).unwrap(), &[b"one", b"two"]);
             change(&mut sent);
             let opened = open(decryptor, &sent.concat(), 50);
             assert!(matches!(opened, Err(SealError::Damaged)), "{what}");
         }
         // A response that was encrypted for another request is rejected.
-        let (_, decryptor) = ask(&key);
-        let (url, _) = ask(&key);
-        let sent = sealed(&read(&key, &url).unwrap(), &[b"one"]);
+        let (_, decryptor) = prepare_request(&key);
+        let (url, _) = prepare_request(&key);
+        let sent = encrypt_response(&read(&key, &url).unwrap(), &[b"one"]);
         assert!(open(decryptor, &sent.concat(), 50).is_err());
     }
 }

@@ -20,7 +20,7 @@ pub const HEADROOM_BYTES: u64 = 64 << 20;
 
 /// The revision that the executor puts into the URL of an [`Export`] if it could not apply the WAL.
 /// The scheduler then reads the real revision from the uploaded database.
-pub const DATABASE_ONLY: i64 = 0;
+pub const DATABASE_ONLY_REVISION: i64 = 0;
 
 /// Returns the size in bytes of the largest snapshot that can be restored in place, without space
 /// for a second copy.
@@ -29,7 +29,7 @@ pub const DATABASE_ONLY: i64 = 0;
 /// `etcdutl` then copies the snapshot. A database that reaches etcd's quota is defragmented, which
 /// copies it too. The margin below the quota is for the pages that the restore adds.
 #[must_use]
-pub fn largest_in_place(version: Option<EtcdVersion>, quota_bytes: u64) -> u64 {
+pub fn max_in_place_restore_bytes(version: Option<EtcdVersion>, quota_bytes: u64) -> u64 {
     const MARGIN_BYTES: u64 = 16 << 20;
     if version.is_some_and(EtcdVersion::restores_in_place) {
         quota_bytes.saturating_sub(MARGIN_BYTES)
@@ -44,7 +44,11 @@ pub fn largest_in_place(version: Option<EtcdVersion>, quota_bytes: u64) -> u64 {
 /// The stopping member's preallocated spare WAL file provides the space for a rollback, or
 /// otherwise for the temporary etcd of the safety backup.
 #[must_use]
-pub fn restore_bytes(snapshot_bytes: u64, copies: u64, has_safety_backup: bool) -> u64 {
+pub fn required_restore_bytes(
+    snapshot_bytes: u64,
+    copies: u64,
+    has_safety_backup: bool,
+) -> u64 {
     let bytes_during_backup =
         snapshot_bytes + if has_safety_backup { HEADROOM_BYTES } else { 0 };
     NEW_WAL_BYTES + bytes_during_backup.max(snapshot_bytes * copies)
@@ -54,8 +58,8 @@ pub fn restore_bytes(snapshot_bytes: u64, copies: u64, has_safety_backup: bool) 
 const RESERVED_BYTES: u64 = 256 << 20;
 
 /// Returns the size of the largest snapshot that can be staged in `free_bytes`. A snapshot larger
-/// than [`largest_in_place`] needs twice its size.
-pub fn largest_staged(free_bytes: u64, max_in_place_bytes: u64) -> u64 {
+/// than [`max_in_place_restore_bytes`] needs twice its size.
+pub fn max_staged_bytes(free_bytes: u64, max_in_place_bytes: u64) -> u64 {
     let usable = free_bytes.saturating_sub(RESERVED_BYTES);
     usable.min(max_in_place_bytes).max(usable / 2)
 }
@@ -83,7 +87,7 @@ pub struct VolumeRequest {
 impl VolumeRequest {
     /// Whether this request allows the executor to delete `copy`.
     #[must_use]
-    pub fn covers(&self, copy: &KeptData) -> bool {
+    pub fn allows_deleting(&self, copy: &KeptData) -> bool {
         self.releases.contains(&Release::Copy(*copy))
     }
 }

@@ -100,7 +100,7 @@ impl Lease {
 
     /// From now on, each address is a host with a network of its own.
     pub fn make_network(&mut self, scratch: &Path) -> Result<HostNetwork> {
-        let network = HostNetwork::make(self.range, scratch)?;
+        let network = HostNetwork::create(self.range, scratch)?;
         self.network = Some(network);
         Ok(network)
     }

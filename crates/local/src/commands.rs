@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail};
 use crate::error::OrCannot;
 
 /// How many of a failed command's last output lines are shown. The cause is usually among them.
-const LINES_SHOWN: usize = 15;
+const ERROR_OUTPUT_LINES: usize = 15;
 /// The timeout for creating a Python virtual environment, which normally takes seconds.
 const VENV_TIMEOUT: Duration = Duration::from_secs(180);
 /// How often to check whether a command has exited.
@@ -34,8 +34,10 @@ pub(crate) fn run(
         .stdout(out)
         .stderr(err);
     if let Err(why) = spawn_and_wait(&mut command, timeout) {
-        let (command, last) =
-            (format_command_line(&command), last_lines(log, LINES_SHOWN));
+        let (command, last) = (
+            format_command_line(&command),
+            last_lines(log, ERROR_OUTPUT_LINES),
+        );
         bail!("cannot {action}: {command}: {why:#}\n{last}");
     }
     let output = fs::read(log).or_cannot("read", log)?;

@@ -66,54 +66,56 @@ async fn fetch_state(
 /// Extracts the tasks of all frameworks from the master's `/state` response.
 pub(crate) fn tasks(state: &Value) -> Vec<Task> {
     let mut found = Vec::new();
-    for framework in list(&state["frameworks"]) {
-        let name = text(&framework["name"]);
+    for framework in json_items(&state["frameworks"]) {
+        let name = json_str(&framework["name"]);
         found.extend(
-            list(&framework["tasks"]).filter_map(|it| parse_task(state, name, it)),
+            json_items(&framework["tasks"]).filter_map(|it| parse_task(state, name, it)),
         );
     }
     found
 }
 
 fn parse_task(state: &Value, framework: &str, task: &Value) -> Option<Task> {
-    let is_running = match text(&task["state"]) {
+    let is_running = match json_str(&task["state"]) {
         "TASK_RUNNING" => true,
         "TASK_KILLING" => false,
         _ => return None,
     };
-    let agent = list(&state["slaves"]).find(|agent| agent["id"] == task["slave_id"])?;
-    let agent: SocketAddrV4 = text(&agent["pid"]).split_once('@')?.1.parse().ok()?;
+    let agent =
+        json_items(&state["slaves"]).find(|agent| agent["id"] == task["slave_id"])?;
+    let agent: SocketAddrV4 = json_str(&agent["pid"]).split_once('@')?.1.parse().ok()?;
     let agent_ip = *agent.ip();
     let time = |status: &Value| status["timestamp"].as_f64().unwrap_or_default();
-    let status = list(&task["statuses"]).max_by(|a, b| time(a).total_cmp(&time(b)))?;
+    let status =
+        json_items(&task["statuses"]).max_by(|a, b| time(a).total_cmp(&time(b)))?;
     let network = &status["container_status"]["network_infos"][0];
-    let container_ip: Ipv4Addr = text(&network["ip_addresses"][0]["ip_address"])
+    let container_ip: Ipv4Addr = json_str(&network["ip_addresses"][0]["ip_address"])
         .parse()
         .ok()?;
 
     let mappings = &task["container"]["network_infos"][0]["port_mappings"];
-    let mut has_host_port = list(mappings).next().is_some();
+    let mut has_host_port = json_items(mappings).next().is_some();
     let mut vips = Vec::new();
-    for port in list(&task["discovery"]["ports"]["ports"]) {
+    for port in json_items(&task["discovery"]["ports"]["ports"]) {
         let (number, labels) = (&port["number"], &port["labels"]["labels"]);
-        let has_host_scope =
-            list(labels).any(|it| it["key"] == "network-scope" && it["value"] == "host");
+        let has_host_scope = json_items(labels)
+            .any(|it| it["key"] == "network-scope" && it["value"] == "host");
         has_host_port |= has_host_scope;
-        let mapping = list(mappings).find(|it| it["container_port"] == *number);
+        let mapping = json_items(mappings).find(|it| it["container_port"] == *number);
         let (ip, number) = match (has_host_scope, mapping) {
             (true, _) => (agent_ip, number),
             (false, Some(mapping)) => (agent_ip, &mapping["host_port"]),
             (false, None) => (container_ip, number),
         };
         let backend = SocketAddrV4::new(ip, u16::try_from(number.as_u64()?).ok()?);
-        if text(&port["protocol"]).eq_ignore_ascii_case("tcp") {
-            let keys = list(labels).filter_map(|it| vip_key(framework, it));
+        if json_str(&port["protocol"]).eq_ignore_ascii_case("tcp") {
+            let keys = json_items(labels).filter_map(|it| vip_key(framework, it));
             vips.extend(keys.map(|key| (key, backend)));
         }
     }
     let name = task["discovery"].get("name").unwrap_or(&task["name"]);
     Some(Task {
-        name: text(name).to_owned(),
+        name: json_str(name).to_owned(),
         framework: framework.to_owned(),
         is_running,
         is_healthy: status["healthy"]
@@ -130,11 +132,11 @@ fn parse_task(state: &Value, framework: &str, task: &Value) -> Option<Task> {
 }
 
 fn vip_key(framework: &str, label: &Value) -> Option<VipKey> {
-    let is_vip = matches!(text(&label["key"]).get(..3), Some("VIP" | "vip"));
+    let is_vip = matches!(json_str(&label["key"]).get(..3), Some("VIP" | "vip"));
     if !is_vip {
         return None;
     }
-    let (name, port) = text(&label["value"]).rsplit_once(':')?;
+    let (name, port) = json_str(&label["value"]).rsplit_once(':')?;
     let name = dns_name(&format!("{name}.{framework}.l4lb.thisdcos.directory"));
     Some((name, port.parse().ok()?))
 }
@@ -155,11 +157,11 @@ pub(crate) fn dns_name(name: &str) -> String {
     labels.collect::<Vec<_>>().join(".")
 }
 
-fn list(value: &Value) -> std::slice::Iter<'_, Value> {
+fn json_items(value: &Value) -> std::slice::Iter<'_, Value> {
     value.as_array().map(|it| it.iter()).unwrap_or_default()
 }
 
-fn text(value: &Value) -> &str {
+fn json_str(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 

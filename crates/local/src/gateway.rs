@@ -141,8 +141,11 @@ fn router(gateway: Gateway) -> Router {
         .route("/package/resource", get(cosmos::resource))
         .route("/package/{*endpoint}", post(cosmos::answer))
         .route("/cosmos/service/{endpoint}", post(cosmos::answer))
-        .route("/marathon/v2/{*what}", any(marathon::answer))
-        .route("/service/marathon/v2/{*what}", any(marathon::answer))
+        .route("/marathon/v2/{*what}", any(marathon::handle_request))
+        .route(
+            "/service/marathon/v2/{*what}",
+            any(marathon::handle_request),
+        )
         .route("/service/{*path}", any(proxy::to_service))
         .route("/mesos/{*path}", any(proxy::to_master))
         .route("/agent/{id}/{*path}", any(proxy::to_agent))

@@ -74,7 +74,7 @@ impl fmt::Display for Network {
 
 impl Network {
     fn isolation(self) -> Isolation {
-        match HostNetwork::of(self.host(1)) {
+        match HostNetwork::containing(self.host(1)) {
             Some(_) => Isolation::Linux,
             None => Isolation::Posix,
         }
@@ -278,7 +278,7 @@ impl Layout {
     /// Where the name server listens, if the agents have networks of their own.
     pub(crate) fn name_server(&self) -> Option<Ipv4Addr> {
         let address = self.network.host(1);
-        HostNetwork::of(address).map(|_| address)
+        HostNetwork::containing(address).map(|_| address)
     }
 
     /// The words before a command that needs the names of containers.
@@ -307,7 +307,7 @@ impl Layout {
             isolation.check()?;
             let scratch = self.root.join("log");
             machine::ensure_networks(&scratch, progress)?;
-            HostNetwork::make(self.network.0[2], &scratch)?;
+            HostNetwork::create(self.network.0[2], &scratch)?;
         }
         Ok(())
     }
@@ -319,7 +319,7 @@ impl Layout {
         let is_used = bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse);
         match self.network.isolation() {
             Isolation::Linux if !is_used => {
-                Isolation::Linux.clear(self.api_address());
+                Isolation::Linux.clean_up(self.api_address());
                 HostNetwork::remove(self.network.0[2])
             }
             _ => Ok(()),

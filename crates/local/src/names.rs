@@ -50,7 +50,7 @@ pub async fn serve(listen: Ipv4Addr, master: SocketAddrV4) -> io::Result<!> {
         tokio::select! {
             received = socket.recv_from(&mut question) => {
                 let (length, client) = received?;
-                if let Some(answer) = answer(&question[..length], &mut zone) {
+                if let Some(answer) = build_response(&question[..length], &mut zone) {
                     // Ignore send errors: a client that gets no response retries.
                     let _ = socket.send_to(&answer, client).await;
                 }
@@ -58,7 +58,7 @@ pub async fn serve(listen: Ipv4Addr, master: SocketAddrV4) -> io::Result<!> {
             }
             changed = tasks.changed() => changed.map_err(io::Error::other)?,
         }
-        zone.records = names(&tasks.borrow());
+        zone.records = address_records(&tasks.borrow());
         let current_vip_keys = vip_keys(&tasks.borrow());
         vips.retain(|(key, _)| current_vip_keys.contains(key));
         for key in current_vip_keys {
@@ -99,7 +99,7 @@ impl Zone {
     }
 }
 
-fn names(tasks: &[Task]) -> BTreeMap<String, Ipv4Addr> {
+fn address_records(tasks: &[Task]) -> BTreeMap<String, Ipv4Addr> {
     let mut found = BTreeMap::new();
     for task in tasks.iter().filter(|task| task.is_running) {
         let name = dns_label(&task.name);
@@ -118,7 +118,7 @@ fn vip_keys(tasks: &[Task]) -> Vec<VipKey> {
 
 /// Builds the response to a DNS query (RFC 1035), or returns `None` if the query is malformed. A
 /// query has a header and a question, and the response repeats the question.
-fn answer(message: &[u8], zone: &mut Zone) -> Option<Vec<u8>> {
+fn build_response(message: &[u8], zone: &mut Zone) -> Option<Vec<u8>> {
     let mut labels = Vec::new();
     let mut offset = HEADER_BYTES;
     loop {
@@ -186,28 +186,28 @@ mod tests {
     #[test]
     fn the_newest_address_of_a_task_is_told() {
         let mut zone = Zone {
-            records: names(&tasks(&sample_state(|_| {}))),
+            records: address_records(&tasks(&sample_state(|_| {}))),
             ..Zone::default()
         };
         assert!(zone.records.contains_key("etcd-0-server.team.aetcd.mesos"));
 
         let name = format!("Etcd-0-server.team-aetcd.{DOMAIN}");
-        let found = answer(&question(&name, 1), &mut zone).unwrap();
+        let found = build_response(&question(&name, 1), &mut zone).unwrap();
         assert_eq!(found[..8], [7, 8, 0x85, 0, 0, 1, 0, 1]);
         assert_eq!(found[found.len() - 4..], [127, 0, 0, 1]);
 
         // An AAAA query for a known name gets an empty answer, not NXDOMAIN.
-        let found = answer(&question(&name, 28), &mut zone).unwrap();
+        let found = build_response(&question(&name, 28), &mut zone).unwrap();
         assert_eq!(found[..8], [7, 8, 0x85, 0, 0, 1, 0, 0]);
-        let found = answer(&question("example.org", 1), &mut zone).unwrap();
+        let found = build_response(&question("example.org", 1), &mut zone).unwrap();
         assert_eq!(found[..8], [7, 8, 0x85, 3, 0, 1, 0, 0]);
-        assert_eq!(answer(&[1, 2, 3], &mut zone), None);
+        assert_eq!(build_response(&[1, 2, 3], &mut zone), None);
     }
 
     #[test]
     fn only_running_tasks_are_published_even_if_unhealthy() {
         for state in ["STAGING", "STARTING", "RUNNING", "KILLING", "UNREACHABLE"] {
-            let found = names(&tasks(&sample_state(|task| {
+            let found = address_records(&tasks(&sample_state(|task| {
                 task["state"] = json!(format!("TASK_{state}"));
                 task["statuses"][0]["healthy"] = json!(false);
             })));

@@ -26,13 +26,13 @@ const THIS_MACHINE: u8 = 1;
 /// How many container addresses each host has: a sixteenth of the /24 range.
 const ADDRESSES_PER_HOST: u8 = 16;
 /// The directory in which `ip netns` keeps named namespaces.
-const NAMESPACES: &str = "/run/netns";
+const NAMESPACE_DIRECTORY: &str = "/run/netns";
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The name of the virtual network that services request, as on DC/OS.
 const VIRTUAL_NETWORK: &str = "dcos";
 
-const MAKE_SWITCH: &str = "
+const CREATE_BRIDGE_SCRIPT: &str = "
     ip netns add $net
     ip -n $net link set lo up
     ip -n $net link add hosts type bridge
@@ -45,7 +45,7 @@ const MAKE_SWITCH: &str = "
     ip -n $net link set machine master hosts up
     ip route add $containers.0/24 via $hosts.254";
 
-const ADD_HOST: &str = "
+const ADD_HOST_SCRIPT: &str = "
     ip netns add $net-$host
     ip -n $net-$host link set lo up
     ip -n $net-$host link add eth0 type veth peer name host-$host netns $net
@@ -55,7 +55,7 @@ const ADD_HOST: &str = "
     ip -n $net link set host-$host master hosts up
     ip -n $net route add $containers.$first/28 via $hosts.$host";
 
-const LIMIT_PEERS: &str = "
+const LIMIT_PEER_BANDWIDTH_SCRIPT: &str = "
 tc -n $net-$host qdisc add dev eth0 root handle 1: htb
 tc -n $net-$host class add dev eth0 parent 1: classid 1:1 htb rate ${bytes}bps
 tc -n $net-$host filter add dev eth0 parent 1: protocol ip u32 match ip dport 2380 0xffff flowid 1:1";
@@ -66,17 +66,17 @@ pub struct HostNetwork(u8);
 
 impl HostNetwork {
     /// Creates the network, unless it already exists. Needs root.
-    pub fn make(number: u8, scratch: &Path) -> Result<Self> {
+    pub fn create(number: u8, scratch: &Path) -> Result<Self> {
         let network = HostNetwork(number);
-        if !network.has(&network.name()) {
-            network.run(MAKE_SWITCH, THIS_MACHINE, scratch)?;
+        if !network.has_namespace(&network.bridge_namespace()) {
+            network.run(CREATE_BRIDGE_SCRIPT, THIS_MACHINE, scratch)?;
         }
         Ok(network)
     }
 
     /// Returns the simulated network that contains `address`, or `None` if the address is outside
     /// their range.
-    pub(crate) fn of(address: Ipv4Addr) -> Option<Self> {
+    pub(crate) fn containing(address: Ipv4Addr) -> Option<Self> {
         let [a, b, number, _] = address.octets();
         ([a, b] == HOST_PREFIX).then_some(HostNetwork(number))
     }
@@ -89,26 +89,26 @@ impl HostNetwork {
     /// Adds a host to the network, unless it already exists.
     pub fn add_host(self, address: Ipv4Addr, scratch: &Path) -> Result<()> {
         let host = address.octets()[3];
-        match self.has(&self.name_of(host)) {
+        match self.has_namespace(&self.host_namespace(host)) {
             true => Ok(()),
-            false => self.run(ADD_HOST, host, scratch),
+            false => self.run(ADD_HOST_SCRIPT, host, scratch),
         }
     }
 
     /// Returns the command prefix that runs a command in the network namespace of the host at
     /// `address`.
     pub fn enter(self, address: Ipv4Addr) -> Vec<OsString> {
-        let name = self.name_of(address.octets()[3]);
+        let name = self.host_namespace(address.octets()[3]);
         vec![
             "nsenter".into(),
-            format!("--net={NAMESPACES}/{name}").into(),
+            format!("--net={NAMESPACE_DIRECTORY}/{name}").into(),
         ]
     }
 
     /// Returns a host's configuration for the CNI `bridge` plugin, which gives each container an
     /// address from the host's range.
     pub(crate) fn cni_config(self, host: Ipv4Addr, ipam_directory: &Path) -> Value {
-        let first = first_container(host.octets()[3]);
+        let first = first_container_octet(host.octets()[3]);
         let subnet =
             Ipv4Addr::new(CONTAINER_PREFIX[0], CONTAINER_PREFIX[1], self.0, first);
         json!({
@@ -129,26 +129,38 @@ impl HostNetwork {
     }
 
     /// Drops all packets that `host` sends to the address `to`, by adding a blackhole route.
-    pub fn cut(self, host: Ipv4Addr, to: Ipv4Addr, scratch: &Path) -> Result<()> {
+    pub fn add_blackhole(
+        self,
+        host: Ipv4Addr,
+        to: Ipv4Addr,
+        scratch: &Path,
+    ) -> Result<()> {
         let script = format!("ip -n $net-$host route add blackhole {to}/32");
         self.run(&script, host.octets()[3], scratch)
     }
 
-    /// Removes the blackhole route that [`Self::cut`] added.
-    pub fn remove_cut(self, host: Ipv4Addr, to: Ipv4Addr, scratch: &Path) -> Result<()> {
+    /// Removes the blackhole route that [`Self::add_blackhole`] added.
+    pub fn remove_blackhole(
+        self,
+        host: Ipv4Addr,
+        to: Ipv4Addr,
+        scratch: &Path,
+    ) -> Result<()> {
         let script = format!("ip -n $net-$host route delete blackhole {to}/32");
         self.run(&script, host.octets()[3], scratch)
     }
 
     /// Limits a host's traffic to etcd's peer port to `bytes_per_second`. `None` removes the limit.
-    pub fn limit_peers(
+    pub fn limit_peer_bandwidth(
         self,
         host: Ipv4Addr,
         bytes_per_second: Option<u32>,
         scratch: &Path,
     ) -> Result<()> {
         let script = match bytes_per_second {
-            Some(bytes_per_second) => format!("bytes={bytes_per_second}{LIMIT_PEERS}"),
+            Some(bytes_per_second) => {
+                format!("bytes={bytes_per_second}{LIMIT_PEER_BANDWIDTH_SCRIPT}")
+            }
             None => "tc -n $net-$host qdisc delete dev eth0 root".to_owned(),
         };
         self.run(&script, host.octets()[3], scratch)
@@ -157,7 +169,7 @@ impl HostNetwork {
     /// Removes whatever exists of a network. All processes in it must have exited.
     pub fn remove(number: u8) -> Result<()> {
         let network = HostNetwork(number);
-        let bridge_namespace = network.name();
+        let bridge_namespace = network.bridge_namespace();
         let host_prefix = format!("{bridge_namespace}-");
         if Path::new("/sys/class/net").join(&bridge_namespace).exists() {
             // Delete the link explicitly, because it would outlive its namespace for a short time.
@@ -165,7 +177,11 @@ impl HostNetwork {
             command.args(["link", "delete", &bridge_namespace]);
             command.status().or_cannot("run", "ip")?;
         }
-        for entry in fs::read_dir(NAMESPACES).into_iter().flatten().flatten() {
+        for entry in fs::read_dir(NAMESPACE_DIRECTORY)
+            .into_iter()
+            .flatten()
+            .flatten()
+        {
             let name = entry.file_name();
             let is_ours =
                 |name: &str| name == bridge_namespace || name.starts_with(&host_prefix);
@@ -178,16 +194,16 @@ impl HostNetwork {
         Ok(())
     }
 
-    fn name(self) -> String {
+    fn bridge_namespace(self) -> String {
         format!("etcd-{}", self.0)
     }
 
-    fn name_of(self, host: u8) -> String {
-        format!("{}-{host}", self.name())
+    fn host_namespace(self, host: u8) -> String {
+        format!("{}-{host}", self.bridge_namespace())
     }
 
-    fn has(self, namespace: &str) -> bool {
-        Path::new(NAMESPACES).join(namespace).exists()
+    fn has_namespace(self, namespace: &str) -> bool {
+        Path::new(NAMESPACE_DIRECTORY).join(namespace).exists()
     }
 
     fn run(self, script: &str, host: u8, scratch: &Path) -> Result<()> {
@@ -195,11 +211,11 @@ impl HostNetwork {
         let mut command = Command::new("sh");
         command.args(["-euc", script]);
         command
-            .env("net", self.name())
+            .env("net", self.bridge_namespace())
             .env("host", host.to_string())
             .env("hosts", range(HOST_PREFIX))
             .env("containers", range(CONTAINER_PREFIX))
-            .env("first", first_container(host).to_string());
+            .env("first", first_container_octet(host).to_string());
         let log = scratch.join("network.log");
         run(command, "connect a host", COMMAND_TIMEOUT, &log).map(drop)
     }
@@ -207,7 +223,7 @@ impl HostNetwork {
 
 /// Returns the last octet at which a host's container range starts. Host numbers start at 2. With
 /// more than 16 hosts the ranges would overlap, but no test has that many.
-fn first_container(host: u8) -> u8 {
+fn first_container_octet(host: u8) -> u8 {
     host.wrapping_sub(2).wrapping_mul(ADDRESSES_PER_HOST)
 }
 
@@ -224,7 +240,7 @@ mod tests {
         };
         assert_eq!(subnet(2), "198.19.7.0/28");
         assert_eq!(subnet(17), "198.19.7.240/28");
-        assert_eq!(HostNetwork::of(network.ip(3)), Some(network));
-        assert_eq!(HostNetwork::of(Ipv4Addr::new(127, 18, 7, 3)), None);
+        assert_eq!(HostNetwork::containing(network.ip(3)), Some(network));
+        assert_eq!(HostNetwork::containing(Ipv4Addr::new(127, 18, 7, 3)), None);
     }
 }

@@ -27,7 +27,7 @@ use etcd_config::load::OPTIONS_FILE_VARIABLE;
 use crate::daemon::{Daemon, Lifetime};
 use crate::error::OrCannot;
 use crate::gateway::services::{Kept, Service};
-use crate::gateway::strict::Strict;
+use crate::gateway::strict::StrictSettings;
 use crate::layout::{Layout, Network};
 use crate::mesos::{Agent, Isolation, Launcher, Master};
 use crate::programs::{self, HelperProgram, MesosPrograms};
@@ -107,7 +107,7 @@ pub fn up(arguments: &UpArguments) -> Result<()> {
     // Held until everything is started: `make down` may run while we wait for members.
     let lock = layout.lock()?;
     if let Some(zookeeper) = arguments.strict {
-        Strict { zookeeper }.write(&layout)?;
+        StrictSettings { zookeeper }.write(&layout)?;
     }
     let say = |step: &str| eprintln!("{step}");
     let cache = cache_directory()?;

@@ -46,7 +46,7 @@ impl AgentFiles {
         response
             .bytes()
             .await
-            .map_err(|error| self.unreachable(BROWSE, explain(&error)))
+            .map_err(|error| self.unreachable_error(BROWSE, explain(&error)))
     }
 
     /// Starts downloading a file. The response body is the file's content.
@@ -62,12 +62,12 @@ impl AgentFiles {
     ) -> Result<Response, OperatorError> {
         let url =
             Url::parse_with_params(&format!("{}{call}", self.agent), [("path", path)])
-                .map_err(|error| self.unreachable(call, error.to_string()))?;
+                .map_err(|error| self.unreachable_error(call, error.to_string()))?;
         let request = self.http.get(url.as_str()).timeout(timeout);
         let response = request
             .send()
             .await
-            .map_err(|error| self.unreachable(call, explain(&error)))?;
+            .map_err(|error| self.unreachable_error(call, explain(&error)))?;
         if response.status().is_success() {
             return Ok(response);
         }
@@ -79,7 +79,7 @@ impl AgentFiles {
         })
     }
 
-    fn unreachable(&self, call: &'static str, reason: String) -> OperatorError {
+    fn unreachable_error(&self, call: &'static str, reason: String) -> OperatorError {
         OperatorError::Unreachable {
             call,
             reasons: format!("{}: {reason}", self.agent),

@@ -145,7 +145,10 @@ impl ExecutorSubscription {
             Contact::Away { lost_at, .. } => lost_at,
             Contact::Subscribed => None,
         };
-        [self.link.due, again, lost_at].into_iter().flatten().min()
+        [self.link.deadline, again, lost_at]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// To be called at the time of [`Self::poll_timeout`].
@@ -157,7 +160,7 @@ impl ExecutorSubscription {
             let since = *since;
             self.tell(ExecutorEvent::AgentLost { since });
         }
-        if self.link.due.is_some_and(|due| now >= due) {
+        if self.link.deadline.is_some_and(|due| now >= due) {
             if self.link.is_open {
                 let patience = HANDSHAKE_TIMEOUT.as_secs();
                 let why = format!("no answer to SUBSCRIBE within {patience} s");
@@ -303,7 +306,7 @@ impl ExecutorSubscription {
         }
         self.contact = Contact::Subscribed;
         self.told = None;
-        self.link.due = None;
+        self.link.deadline = None;
         self.link.backoff.reset();
         self.tell(ExecutorEvent::Subscribed);
         self.send_next();

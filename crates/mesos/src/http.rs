@@ -398,7 +398,7 @@ fn causes(error: &reqwest::Error) -> impl Iterator<Item = &(dyn Error + 'static)
 pub(crate) fn explain(error: &reqwest::Error) -> String {
     let innermost = causes(error).last().map(ToString::to_string);
     let mut innermost = innermost.unwrap_or_default();
-    if let Some(advice) = causes(error).find_map(tls::advice) {
+    if let Some(advice) = causes(error).find_map(tls::handshake_advice) {
         innermost.extend([". ", advice]);
     }
     match (error.is_connect(), error.is_timeout()) {

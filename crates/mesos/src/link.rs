@@ -42,7 +42,7 @@ pub(crate) struct Link {
     pub(crate) is_open: bool,
     /// The next deadline: when an open connection times out, or when the next attempt starts.
     /// `None` if there is no deadline.
-    pub(crate) due: Option<Instant>,
+    pub(crate) deadline: Option<Instant>,
     /// The delays between attempts.
     pub(crate) backoff: Backoff,
     decoder: RecordDecoder,
@@ -54,7 +54,7 @@ impl Link {
         Self {
             attempt: Attempt(0),
             is_open: false,
-            due: Some(now),
+            deadline: Some(now),
             backoff,
             decoder: RecordDecoder::new(DEFAULT_MAX_RECORD_BYTES),
         }
@@ -70,7 +70,7 @@ impl Link {
     pub(crate) fn open(&mut self, deadline: Instant) -> Attempt {
         self.attempt = Attempt(self.attempt.0 + 1);
         self.is_open = true;
-        self.due = Some(deadline);
+        self.deadline = Some(deadline);
         self.decoder = RecordDecoder::new(DEFAULT_MAX_RECORD_BYTES);
         self.attempt
     }
@@ -82,7 +82,7 @@ impl Link {
 
     /// Schedules the next attempt after the backoff delay.
     pub(crate) fn back_off(&mut self, now: Instant) {
-        self.due = Some(now + self.backoff.next_delay());
+        self.deadline = Some(now + self.backoff.next_delay());
     }
 
     /// Passes a chunk of the event stream to the decoder.

@@ -127,12 +127,12 @@ impl Subscription {
 
     /// When the driver must call [`Self::handle_timeout`]. `None` after a failure for good.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        self.link.due
+        self.link.deadline
     }
 
     /// To be called at the time of [`Self::poll_timeout`].
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
-        if self.link.due.is_none_or(|due| now < due) {
+        if self.link.deadline.is_none_or(|due| now < due) {
             return;
         }
         if !self.link.is_open {
@@ -159,7 +159,7 @@ impl Subscription {
             Input::Answer(answer) => self.handle_answer(now, answer),
             Input::Data(chunk) => {
                 if let Some(Subscribed { silence, .. }) = &self.subscribed {
-                    self.link.due = Some(now + *silence);
+                    self.link.deadline = Some(now + *silence);
                 }
                 self.link.feed(&chunk);
                 while let Some(event) = self.link.next_event() {
@@ -253,7 +253,7 @@ impl Subscription {
         });
         let silence = heartbeat_interval(subscribed.heartbeat_interval_seconds)
             .saturating_mul(MISSED_HEARTBEATS);
-        self.link.due = Some(now + silence);
+        self.link.deadline = Some(now + silence);
         self.subscribed = Some(Subscribed {
             route: CallRoute {
                 epoch: self.last_epoch,
@@ -360,7 +360,7 @@ impl Subscription {
     fn fail(&mut self, error: SubscriptionError) {
         self.close();
         self.subscribed = None;
-        self.link.due = None;
+        self.link.deadline = None;
         self.tell(SessionEvent::Failed { error });
     }
 

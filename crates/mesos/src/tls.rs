@@ -91,14 +91,16 @@ impl TlsSettings {
                 &provider,
             ))?),
         };
-        let handshake = Arc::new(Handshake {
+        let handshake = Arc::new(HandshakeCallbacks {
             inner,
             settings: self.clone(),
         });
         let mut config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::<Handshake>::clone(&handshake))
+            .with_custom_certificate_verifier(Arc::<HandshakeCallbacks>::clone(
+                &handshake,
+            ))
             .with_client_cert_resolver(handshake);
         // A resumed session would keep using the old client certificate after a renewal.
         config.resumption = rustls::client::Resumption::disabled();
@@ -138,12 +140,12 @@ fn read_key_pair(
 
 /// Supplies the client certificate, and verifies the server under its name or its alias.
 #[derive(Debug)]
-struct Handshake {
+struct HandshakeCallbacks {
     inner: Arc<dyn ServerCertVerifier>,
     settings: TlsSettings,
 }
 
-impl ResolvesClientCert for Handshake {
+impl ResolvesClientCert for HandshakeCallbacks {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         self.settings.client.send_modify(|client| {
             let Some(client) = client else { return };
@@ -164,7 +166,7 @@ impl ResolvesClientCert for Handshake {
     }
 }
 
-impl ServerCertVerifier for Handshake {
+impl ServerCertVerifier for HandshakeCallbacks {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -217,10 +219,10 @@ impl ServerCertVerifier for Handshake {
 
 /// Returns advice for the operator about a failed TLS handshake with Mesos. OpenSSL sends the same
 /// alert for a cipher mismatch as for a missing client certificate, so one message covers both.
-pub(crate) fn advice(error: &(dyn Error + 'static)) -> Option<&'static str> {
+pub(crate) fn handshake_advice(error: &(dyn Error + 'static)) -> Option<&'static str> {
     // `io::Error::source` skips the error that it wraps.
     if let Some(error) = error.downcast_ref::<std::io::Error>() {
-        return advice(error.get_ref()?);
+        return handshake_advice(error.get_ref()?);
     }
     match error.downcast_ref()? {
         rustls::Error::AlertReceived(

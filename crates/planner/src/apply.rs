@@ -57,7 +57,7 @@ impl Model {
                 self.inventory.has_restored_cas = true;
             }
             Event::Adopted(_) | Event::AuthorityRestored(_) => {}
-            Event::NotAdopted(why) => adoption::note_not_adopted(self, why),
+            Event::NotAdopted(why) => adoption::record_adoption_refusal(self, why),
             Event::Offers(offers) => self.take_offers(offers),
             Event::OfferRescinded(id) => {
                 self.observed.offers.remove(&id);
@@ -95,13 +95,13 @@ impl Model {
             Event::Tried(answer) => trial::note_answer(self, answer),
             Event::RoomTold(report) => {
                 defragment::note_disk_room(self, &report, now);
-                spare_copy::record_size(self, &report);
+                spare_copy::record_set_aside_size(self, &report);
             }
             Event::HealthReported(report) => self.note_health(report),
             Event::VolumeTold(report) if report.generation.is_reader() => {
                 readers::record_report(self, *report)
             }
-            Event::VolumeTold(report) => restore::jobs::note_report(self, *report),
+            Event::VolumeTold(report) => restore::jobs::record_report(self, *report),
             Event::UploadEnded { secret, result } => {
                 export::record_result(self, &secret, result)
             }
@@ -113,14 +113,14 @@ impl Model {
                 self.observed.authentication.root_password_is_new = true
             }
             Event::CertificatesAnswered { pod, refused } => {
-                self.update_seen(pod, |seen| seen.certificates_refused = refused);
+                self.update_seen(pod, |seen| seen.certificate_refusal = refused);
             }
             Event::EffectDone { id, outcome } => self.apply_outcome(id, outcome, now),
             Event::SnapshotTaken(mut taken) => {
                 let is_for_target = taken.target == self.target_id;
-                self.inventory.snapshot_precedes =
+                self.inventory.snapshot_target_version =
                     self.target.program.version.filter(|_| is_for_target);
-                taken.precedes = self.inventory.snapshot_precedes;
+                taken.precedes = self.inventory.snapshot_target_version;
                 self.state.record_snapshot(taken);
             }
             Event::VerificationAsked(verification) => {
@@ -158,7 +158,7 @@ impl Model {
     /// Follows every event and observation.
     fn update_derived_state(&mut self, now: Timestamp) {
         comparison::record_clusters(self);
-        client_impact::note_addresses(&mut self.state);
+        client_impact::record_client_addresses(&mut self.state);
         self.give_up_fenced(now);
         replacement::stuck_learner::note_progress(self, now);
         replacement::update_slots(self);
@@ -181,7 +181,7 @@ impl Model {
         self.observed.not_adopted = None;
         self.observed.stray_tasks.clear();
         let now = self.clock;
-        self.inventory.labels.restart_wait(now);
+        self.inventory.task_list.restart_wait(now);
         self.observed.master_heard_at = Some(now);
         self.observed.mesos = MesosLink::Connected(Session {
             epoch,
@@ -214,8 +214,8 @@ impl Model {
             self.state.set_volume_fault(pod, None);
         }
         let now = self.clock;
-        crate::health::links::note_losses(self, pod, &report);
-        self.update_seen(pod, |seen| seen.health = Some((now, report)));
+        crate::health::links::record_link_losses(self, pod, &report);
+        self.update_seen(pod, |seen| seen.health_report = Some((now, report)));
     }
 
     /// Records what the agents of places have free, since offers are held only for a
@@ -285,7 +285,8 @@ impl Model {
         retries::record_outcome(self, &in_flight.effect, &outcome);
         defragment::note_outcome(&mut self.state, &in_flight.effect, &outcome, now);
         if let Effect::BackUpBeforeStop { since } = in_flight.effect {
-            let is_other_running = blocking::of_shutdown(&self.state).is_some();
+            let is_other_running =
+                blocking::operation_blocking_stop(&self.state).is_some();
             shutdown::record_backup(self, since, &outcome, is_other_running);
         }
         let Outcome::Failed { why } = outcome else {
@@ -305,7 +306,7 @@ impl Model {
                         .set_root_password_source(password.clone().filter(|_| *on));
                     self.observed.authentication.root_password_is_new = false;
                 }
-                self.observed.authentication.refused = None;
+                self.observed.authentication.last_refusal = None;
                 self.observed.authentication.state = None;
                 self.observed.authentication.changed_at = now;
             }
@@ -333,7 +334,7 @@ impl Model {
                 rebuild::record_check(self, Err(why));
             }
             Effect::SwitchAuthentication { .. } => {
-                self.observed.authentication.refused = Some((now, why));
+                self.observed.authentication.last_refusal = Some((now, why));
             }
             Effect::AddLearner { .. }
             | Effect::Promote { .. }
@@ -384,7 +385,7 @@ impl Model {
         deadlines::record_pass(self, decision.waiting, decision.service_waiting);
         retries::forget_finished(self);
         // This comes before the effects, which take the offers away.
-        proof_requests::record_pass(self);
+        proof_requests::update_requests(self);
         saving::record_pass(self);
         let effects = decision
             .effects
@@ -407,7 +408,7 @@ impl Model {
         readers::record_issued(self, effect);
         if let Effect::Release { placement, .. } = effect {
             self.inventory
-                .destroyed
+                .destroyed_volumes
                 .insert(placement.reservation_id.clone());
         }
         match effect {
@@ -446,10 +447,10 @@ impl Model {
                 self.observed.leader_moved_at = Some(now);
             }
             Effect::Drain { pod, .. } => {
-                self.update_seen(*pod, |seen| seen.drained = Some(now))
+                self.update_seen(*pod, |seen| seen.drain_requested_at = Some(now))
             }
             Effect::EndDrain { pod, .. } => {
-                self.update_seen(*pod, |seen| seen.drained = None)
+                self.update_seen(*pod, |seen| seen.drain_requested_at = None)
             }
             Effect::RunTrial { pod, id, .. } => {
                 trial::note_asked(self, *pod, id, now);
@@ -463,7 +464,7 @@ impl Model {
                 self.update_seen(*pod, |it| it.jobs_requested_at = Some(now))
             }
             Effect::RenewCertificates { pod, .. } => {
-                self.update_seen(*pod, |it| it.renewal_asked = Some(now));
+                self.update_seen(*pod, |it| it.renewal_requested_at = Some(now));
             }
             _ => {}
         }

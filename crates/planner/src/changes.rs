@@ -29,7 +29,7 @@ pub mod volumes;
 
 use etcd_launch::SlotName;
 
-use crate::changes::update::rolling::{self, Due};
+use crate::changes::update::rolling::{self, PendingRestart};
 use crate::model::assessment::Assessment;
 use crate::model::overrides::PlanName;
 use crate::model::state::PersistedState;
@@ -40,7 +40,7 @@ use crate::reconcile::draft::Draft;
 pub(crate) fn of(plan: PlanName) -> &'static dyn Procedure {
     match plan {
         PlanName::Deploy => &deploy::DeployPlan,
-        PlanName::Recovery => &deploy::Recovery,
+        PlanName::Recovery => &deploy::RecoveryPlan,
         PlanName::Update => &update::UpdatePlan,
         PlanName::RollingRestart => &rolling_restart::RollingRestartPlan,
         PlanName::Decommission => &decommission::DecommissionPlan,
@@ -65,7 +65,7 @@ pub(crate) fn is_due(
 }
 
 /// All pods that must be restarted now, each for the first plan that wants it.
-pub(crate) fn all_due(draft: &Draft<'_>) -> Vec<Due> {
+pub(crate) fn all_due(draft: &Draft<'_>) -> Vec<PendingRestart> {
     let pods = draft.state.slots().names();
     let due = pods
         .filter(|pod| !shutdown::starts_unchanged(draft, *pod))
@@ -73,7 +73,7 @@ pub(crate) fn all_due(draft: &Draft<'_>) -> Vec<Due> {
             let mut plans = PlanName::ALL.into_iter();
             let plan =
                 plans.find(|plan| is_due(draft.model, &draft.state, *plan, pod))?;
-            Some(Due {
+            Some(PendingRestart {
                 pod,
                 plan,
                 procedure: of(plan),

@@ -93,7 +93,7 @@ fn reason(draft: &Draft<'_>, index: SlotName) -> Option<WaitingReason> {
             }
         });
     }
-    if let Some(why) = draft.model.seen(index).certificates_refused.as_ref() {
+    if let Some(why) = draft.model.seen(index).certificate_refusal.as_ref() {
         let why = why.clone();
         return Some(WaitingReason::NoCertificates { why });
     }
@@ -237,7 +237,7 @@ fn not_healthy(draft: &Draft<'_>, index: SlotName) -> WaitingReason {
         .readings(index)
         .is_some_and(Readings::is_learner);
     let cause = match finding.probe {
-        ProbeResult::NotProbed => Cause::NotAsked(index),
+        ProbeResult::NotProbed => Cause::NotProbedYet(index),
         _ if finding.reason == Reason::RejectsScheduler => Cause::RejectsScheduler,
         _ if let Some(error) = serving::probe_error(draft.model, index) => {
             Cause::Silent(error.to_owned())

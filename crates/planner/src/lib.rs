@@ -32,7 +32,7 @@ pub mod reconcile;
 pub mod status;
 pub mod waiting;
 
-pub use changes::lifecycle::adoption::{adopt, adopt_remaining};
+pub use changes::lifecycle::adoption::{adopt, adopt_allowing_minority};
 pub use changes::lifecycle::backup_comparison::clusters_to_compare;
 pub use changes::lifecycle::rebuild::awaits_backup;
 pub use changes::update::rolling::restart_order;

@@ -139,7 +139,7 @@ impl Model {
             .state
             .launch_configs()
             .map(|launch_config| &launch_config.program);
-        of_launch_configs.chain(self.target.all_programs())
+        of_launch_configs.chain(self.target.all_binaries())
     }
 
     /// The present subscription.

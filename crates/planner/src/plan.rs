@@ -40,7 +40,7 @@ pub fn plan(model: &Model, turn: &Turn) -> Decision {
     let mut draft = Draft::new(model, turn);
     draft.wake_in(PLAN_AT_LEAST_EVERY);
     decide(&mut draft);
-    operations::settle(&mut draft);
+    operations::finish_completed(&mut draft);
     draft.finish()
 }
 
@@ -68,7 +68,7 @@ fn decide(draft: &mut Draft<'_>) {
         return;
     }
     if model.state.is_stopped() {
-        shutdown::keep_stopped(draft);
+        shutdown::run_stopped_pass(draft);
         return offers::settle(draft);
     }
     stopping::kill_strays(draft);
@@ -79,7 +79,7 @@ fn decide(draft: &mut Draft<'_>) {
         release_resources(draft);
         recover_cluster(draft);
         continue_started_work(draft);
-        if !shutdown::back_up(draft) {
+        if !shutdown::request_backup(draft) {
             replace_members(draft);
             restart_members(draft);
             maintain_databases(draft);
@@ -103,7 +103,7 @@ fn report_without_master(draft: &mut Draft<'_>, why: &str) {
 
 /// Why the state may be older than the cluster's members.
 fn outdated_state(model: &Assessment<'_>) -> Option<WaitingReason> {
-    if newer_members::tasks(model).next().is_some() {
+    if newer_members::newer_member_tasks(model).next().is_some() {
         return Some(WaitingReason::Fault(ServiceFault::OutdatedState));
     }
     newer_members::awaits_tasks(model).then_some(WaitingReason::AwaitingTaskList)
@@ -127,7 +127,7 @@ fn update_state(draft: &mut Draft<'_>) {
     reserving::check_reservation_requests(draft);
     ended_launches::handle_ended_launches(draft);
     bootstrap::review_attempt(draft);
-    ended_launches::note_healthy_pods(draft);
+    ended_launches::record_healthy_pods(draft);
     finished::forget_completed(draft);
     shutdown::finish_start(draft);
 }
@@ -165,7 +165,7 @@ fn replace_members(draft: &mut Draft<'_>) {
     replacement::stuck_learner::leave_unsuitable_places(draft);
     history::record_downtime(draft);
     replacement::policy::replace_failed_member(draft);
-    planned_maintenance::leave_agents(draft);
+    planned_maintenance::evacuate_agents(draft);
     replacement::preemption::free_agent_for_repair(draft);
     replacement::advance(draft);
     decommission::remove_decommissioned_pods(draft);

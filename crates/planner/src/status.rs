@@ -23,7 +23,7 @@ pub mod volumes;
 
 use std::collections::BTreeMap;
 
-pub use checks::backups::STORE_NOT_IN_FILE;
+pub use checks::backups::STORE_NOT_IN_FILE_ADVICE;
 pub use checks::role::quota_shortage;
 use etcd_conditions::{Code, Condition, Verdict};
 use etcd_launch::SlotName;
@@ -73,20 +73,20 @@ pub struct ServiceWait {
 #[must_use]
 pub fn status(model: &Model, facts: &SchedulerFacts) -> StatusReport {
     let model = &assess(model);
-    let waiting = with_operations(model, &facts.waiting);
+    let waiting = with_blocking_operations(model, &facts.waiting);
     let plans = plans::plans(model, &waiting);
     let input = Input::new(model, facts, &waiting, &plans);
     let raw_conditions = checks::run(&input);
     let conditions =
-        advice::complete(&input, explanations::apply(&input, &raw_conditions));
+        advice::with_final_remedies(&input, explanations::apply(&input, &raw_conditions));
     let waiting_pods = facts.waiting.keys();
     StatusReport {
-        verdict: Verdict::of(&conditions),
+        verdict: Verdict::from_conditions(&conditions),
         service_wait: facts
             .service_waiting
             .as_ref()
-            .map(|reason| ServiceWait::of(reason, &conditions)),
-        health: Health::of(model, facts.assessment_age),
+            .map(|reason| ServiceWait::from_reason(reason, &conditions)),
+        health: Health::compute(model, facts.assessment_age),
         refused_commands: waiting_pods
             .map(|pod| (*pod, refused_pod_commands(model, *pod)))
             .collect(),
@@ -96,13 +96,13 @@ pub fn status(model: &Model, facts: &SchedulerFacts) -> StatusReport {
     }
 }
 
-fn with_operations(
+fn with_blocking_operations(
     model: &Assessment<'_>,
     waiting: &BTreeMap<SlotName, WaitingReason>,
 ) -> BTreeMap<SlotName, WaitingReason> {
     let mut reasons = waiting.clone();
     for (pod, reason) in &mut reasons {
-        if let Some(operation) = blocking::of_wait(model, *pod, reason) {
+        if let Some(operation) = blocking::awaited_operation(model, *pod, reason) {
             *reason = WaitingReason::BehindOperation {
                 reason: Box::new(reason.clone()),
                 operation: operation.to_string(),
@@ -121,7 +121,7 @@ impl StatusReport {
 }
 
 impl ServiceWait {
-    fn of(reason: &WaitingReason, conditions: &[Condition]) -> Self {
+    fn from_reason(reason: &WaitingReason, conditions: &[Condition]) -> Self {
         let described = match reason {
             WaitingReason::Fault(fault) => conditions
                 .iter()

@@ -14,7 +14,7 @@ mod service_fault;
 
 use std::collections::BTreeMap;
 
-pub(crate) use adoption::silent_with_restored_cas;
+pub(crate) use adoption::restored_cas_cause_and_remedies;
 pub(crate) use advice::group_by_error;
 pub use cause::Cause;
 pub use details::{
@@ -30,7 +30,7 @@ pub use retained_volume::{
 pub use service_fault::ServiceFault;
 use thiserror::Error;
 
-use crate::model::adoption::NotAdopted;
+use crate::model::adoption::AdoptionRefusal;
 use crate::model::offer::{Hostname, Megabytes, TaskId};
 use crate::model::overrides::{Interruption, PlanName, PlanPart};
 use crate::model::refusal::{self, OfferRefusal};
@@ -47,7 +47,7 @@ pub enum WaitingReason {
     #[error("waiting for Mesos to report the task's status")]
     Reconciling,
     #[error("{}", self.explanation())]
-    NotAdopted { why: NotAdopted },
+    NotAdopted { why: AdoptionRefusal },
     #[error("waiting for an offer: no agent has offered resources yet")]
     NoOffer { since: Timestamp },
     #[error("{}", self.explanation())]

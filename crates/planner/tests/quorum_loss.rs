@@ -51,7 +51,7 @@ fn check(voters: &str, expected: &str) {
     let now = T0.plus(Duration::from_secs(10));
     model.apply(Event::Tick, now);
     let decision = decide(&model, now);
-    let said = status(&model, &SchedulerFacts::after(&decision))
+    let said = status(&model, &SchedulerFacts::from_decision(&decision))
         .service_wait
         .map(|wait| wait.text);
     assert_eq!(said.unwrap_or_default(), expected, "{voters}");

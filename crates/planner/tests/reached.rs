@@ -95,7 +95,7 @@ fn ended(model: &mut Model, seconds: u64, refusal: Option<Refusal>) {
 
 fn recorded(model: &Model) -> String {
     model.state.slots()[POD]
-        .reached()
+        .wal_high_water_mark()
         .map_or("nothing".into(), |position| position.to_string())
 }
 

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 pub(crate) use config::Config;
 
-const NEXT_SERVER_AFTER: Duration = Duration::from_millis(300);
+const NEXT_SERVER_DELAY: Duration = Duration::from_millis(300);
 
 /// The time limit of a whole lookup. It is shorter than most callers' connection timeout, so that
 /// their error blames DNS.
@@ -29,14 +29,14 @@ impl Config {
     pub(crate) async fn lookup(self, host: &str) -> io::Result<Vec<IpAddr>> {
         let mut addresses = self.static_addresses(host);
         if addresses.is_empty() {
-            addresses =
-                self.ask_servers(&self.candidates(host))
-                    .await
-                    .map_err(|error| {
-                        io::Error::other(format!(
-                            "no name server answers for {host}: {error}"
-                        ))
-                    })?;
+            addresses = self
+                .query_servers(&self.candidate_names(host))
+                .await
+                .map_err(|error| {
+                    io::Error::other(format!(
+                        "no name server answers for {host}: {error}"
+                    ))
+                })?;
         }
         if addresses.is_empty() {
             return Err(io::Error::other(format!(
@@ -53,7 +53,7 @@ impl Config {
     /// An answer with addresses is returned at once. A negative answer is accepted only after no
     /// earlier server is pending any more, so that a public server's NXDOMAIN cannot beat
     /// Mesos-DNS.
-    async fn ask_servers(&self, names: &[Name]) -> io::Result<Vec<IpAddr>> {
+    async fn query_servers(&self, names: &[Name]) -> io::Result<Vec<IpAddr>> {
         let deadline = Instant::now() + LOOKUP_TIMEOUT;
         let query_server = |rank: usize| async move {
             let answer =
@@ -76,7 +76,7 @@ impl Config {
             let answered = tokio::select! {
                 biased;
                 answered = pending.next() => answered,
-                () = sleep(NEXT_SERVER_AFTER), if !unqueried.is_empty() => continue,
+                () = sleep(NEXT_SERVER_DELAY), if !unqueried.is_empty() => continue,
             };
             let Some((rank, answer)) = answered else {
                 return Err(io::Error::other(errors.join("; ")));
@@ -254,6 +254,6 @@ mod tests {
     fn without_a_listed_server_the_local_one_is_used() {
         let config = Config::parse("", "search mesos");
         assert_eq!(config.servers[0].ip(), Ipv4Addr::LOCALHOST);
-        assert_eq!(config.search.len(), 1);
+        assert_eq!(config.search_domains.len(), 1);
     }
 }

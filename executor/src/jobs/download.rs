@@ -131,7 +131,7 @@ impl Download {
 
         let headers = response.headers();
         let is_proven = match (&opening, headers.get(PROOF_HEADER)) {
-            (Some(opening), Some(proof)) => opening.is_proof(proof.as_bytes()),
+            (Some(opening), Some(proof)) => opening.is_valid_proof(proof.as_bytes()),
             _ => false,
         };
         if let Some(key) = headers.get(STREAM_KEY_HEADER) {
@@ -225,9 +225,9 @@ mod tests {
         let request = String::from_utf8(heard.clone()).unwrap();
         let url = request.split(' ').nth(1).unwrap();
         let (begin, hidden) = url[11..].split_once('/').unwrap();
-        let request = key.read(begin, hidden).unwrap();
+        let request = key.decrypt_request(begin, hidden).unwrap();
         assert_eq!(request.path, PATH);
-        let (mut body, mut sealing) = request.answer().unwrap();
+        let (mut body, mut sealing) = request.start_response().unwrap();
         let mut packer = etcd_backup::archive::Packer::new(DATA.len() as u64, 1).unwrap();
         let archive = [packer.pack(DATA).unwrap(), packer.finish().unwrap()].concat();
         let (data, media_type) = if as_archive {

@@ -21,7 +21,7 @@ pub(crate) enum JobError {
     /// `etcdutl` is needed but missing. From etcd 3.6 on, `etcdctl` cannot restore a snapshot: it
     /// either reports an error or silently does nothing.
     #[error("etcdutl is missing. Add it to scheduler.etcd_dir")]
-    MissingTool,
+    MissingEtcdutl,
     #[error("cannot download the snapshot: {0}")]
     Download(#[source] anyhow::Error),
     /// A child process has failed. The fields are the binary's name, a description of its exit, and
@@ -35,7 +35,7 @@ pub(crate) enum JobError {
 impl JobError {
     /// Whether etcd has refused to start because the data belongs to a member that was removed from
     /// its cluster.
-    pub(crate) fn is_of_removed_member(&self) -> bool {
+    pub(crate) fn is_removed_member_error(&self) -> bool {
         matches!(self, JobError::Exited(.., cause) if cause.finding == Some(Finding::MemberRemoved))
     }
 
@@ -49,7 +49,7 @@ impl JobError {
                 Some(Finding::HostError) => Fault::Host,
                 _ => Fault::Unknown,
             },
-            JobError::Binary(_) | JobError::MissingTool => Fault::Host,
+            JobError::Binary(_) | JobError::MissingEtcdutl => Fault::Host,
             _ => Fault::of_error(self),
         }
     }

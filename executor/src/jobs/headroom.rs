@@ -15,14 +15,14 @@ use crate::volume;
 /// A job is cancelled when the container uses this percentage of its memory limit. The value is
 /// above Go's soft limit (`GOMEMLIMIT`), and below the threshold at which the executor restarts
 /// etcd.
-const MEMORY_PERCENT: u64 = 88;
+const CANCEL_AT_MEMORY_PERCENT: u64 = 88;
 /// How often the memory usage is polled. A Go process can allocate about 10 MB in this time.
-const CHECK_MEMORY_EVERY: Duration = Duration::from_millis(10);
-const CHECK_DISK_EVERY: Duration = Duration::from_millis(200);
+const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs a job, and cancels it before the container runs out of memory or the volume runs out of
 /// space.
-pub(crate) async fn guarded<T>(
+pub(crate) async fn run_within_limits<T>(
     job: impl Future<Output = Result<T, JobError>>,
     data: &Path,
     volume_bytes: u64,
@@ -31,18 +31,18 @@ pub(crate) async fn guarded<T>(
         biased;
         why = wait_for_memory_shortage() => Err(JobState::NoCapacity(why)),
         state = wait_for_disk_shortage(data, volume_bytes) => Err(state),
-        done = job => done.map_err(failed),
+        done = job => done.map_err(failed_state),
     }
 }
 
-pub(super) fn failed(error: JobError) -> JobState {
+pub(super) fn failed_state(error: JobError) -> JobState {
     JobState::Failed(error.fault().annotate(error))
 }
 
 /// Returns how many bytes a job may still allocate before it is cancelled, or `None` if the
 /// container has no memory limit or its usage is unknown.
 pub(super) fn free_memory() -> Option<u64> {
-    let allowed = ContainerLimits::read().memory? / 100 * MEMORY_PERCENT;
+    let allowed = ContainerLimits::read().memory? / 100 * CANCEL_AT_MEMORY_PERCENT;
     Some(allowed.saturating_sub(memory_in_use()?))
 }
 
@@ -50,8 +50,9 @@ async fn wait_for_memory_shortage() -> String {
     let Some(limit) = ContainerLimits::read().memory else {
         return std::future::pending().await;
     };
-    while memory_in_use().is_none_or(|used| used < limit / 100 * MEMORY_PERCENT) {
-        sleep(CHECK_MEMORY_EVERY).await;
+    while memory_in_use().is_none_or(|used| used < limit / 100 * CANCEL_AT_MEMORY_PERCENT)
+    {
+        sleep(MEMORY_CHECK_INTERVAL).await;
     }
     format!(
         "{} MB of memory are too little beside the member. Raise node.mem",
@@ -68,9 +69,9 @@ async fn wait_for_disk_shortage(data: &Path, volume_bytes: u64) -> JobState {
         let shortage =
             tokio::task::spawn_blocking(move || disk_shortage(&data, volume_bytes));
         match shortage.await.map_err(io::Error::from).flatten() {
-            Ok(None) => sleep(CHECK_DISK_EVERY).await,
+            Ok(None) => sleep(DISK_CHECK_INTERVAL).await,
             Ok(Some(why)) => return JobState::NoCapacity(why.to_owned()),
-            Err(error) => return failed(error.into()),
+            Err(error) => return failed_state(error.into()),
         }
     }
 }
@@ -91,7 +92,7 @@ fn disk_shortage(data: &Path, volume_bytes: u64) -> io::Result<Option<&'static s
 /// member's WAL writes on the same disk, and dirty pages count against the memory limit.
 ///
 /// `growing_file` returns the file's path, or `None` while there is no such file.
-pub(crate) async fn keep_flushing(growing_file: impl Fn() -> Option<PathBuf>) -> ! {
+pub(crate) async fn sync_periodically(growing_file: impl Fn() -> Option<PathBuf>) -> ! {
     loop {
         if let Some(path) = growing_file()
             && let Ok(file) = tokio::fs::File::open(path).await
@@ -99,7 +100,7 @@ pub(crate) async fn keep_flushing(growing_file: impl Fn() -> Option<PathBuf>) ->
             // Errors are ignored here, since the writer of the file notices a failed disk itself.
             let _ = file.sync_data().await;
         }
-        sleep(CHECK_DISK_EVERY / 4).await;
+        sleep(DISK_CHECK_INTERVAL / 4).await;
     }
 }
 
@@ -112,8 +113,10 @@ mod tests {
         let sandbox = tempfile::tempdir().unwrap();
         let data = sandbox.path().join("unmounted");
         let job = std::future::pending::<Result<(), JobError>>();
-        let ended =
-            tokio::time::timeout(Duration::from_secs(30), guarded(job, &data, 1 << 30));
+        let ended = tokio::time::timeout(
+            Duration::from_secs(30),
+            run_within_limits(job, &data, 1 << 30),
+        );
         match ended.await {
             Ok(Err(JobState::Failed(why))) => assert!(why.contains("unmounted"), "{why}"),
             other => panic!("{other:?}"),

@@ -85,7 +85,7 @@ impl LoneEtcd {
     pub(crate) async fn stop(&mut self) -> EtcdEnd {
         match &self.notify_socket {
             Some(socket) => {
-                if let Err(error) = socket.wait(NOTIFIES_WITHIN).await {
+                if let Err(error) = socket.wait_until_ready(NOTIFIES_WITHIN).await {
                     tracing::warn!(%error, "the temporary etcd sent no readiness notification; stopping it anyway");
                 }
             }

@@ -12,7 +12,7 @@ use std::process::ExitStatus;
 use anyhow::{Context, anyhow, ensure};
 use etcd_admin::pages::{Contents, Pages, in_place};
 use etcd_admin::snapshot::SUM_LENGTH;
-use etcd_launch::volume_jobs::{self, NEW_WAL_BYTES, largest_staged};
+use etcd_launch::volume_jobs::{self, NEW_WAL_BYTES, max_staged_bytes};
 use etcd_launch::{EtcdVersion, LaunchSpec, NEW_REVISIONS, SNAPSHOT_FILE};
 use rustix::process::Signal;
 use tokio::task::spawn_blocking;
@@ -38,7 +38,7 @@ const AS_FOR_ETCD: [&str; 4] = [
 
 /// The size of the largest snapshot that this member restores without a second copy, in bytes.
 pub(crate) fn largest_in_place(spec: &LaunchSpec, version: Option<EtcdVersion>) -> u64 {
-    volume_jobs::largest_in_place(version, spec.tuning.quota_backend_bytes)
+    volume_jobs::max_in_place_restore_bytes(version, spec.tuning.quota_backend_bytes)
 }
 
 /// Whether a download can be restored beside all that the volume has.
@@ -51,7 +51,7 @@ pub(crate) fn fits_on_volume(
         return Ok(false);
     }
     let free = volume::free_space(data, spec.history.volume_bytes, 1)?;
-    Ok(spec.restored_bytes <= largest_staged(free, largest_in_place(spec, version)))
+    Ok(spec.restored_bytes <= max_staged_bytes(free, largest_in_place(spec, version)))
 }
 
 /// Writes the member's data directory to [`UNFINISHED`].
@@ -95,7 +95,7 @@ pub(crate) async fn download_to_volume(
     let download = TemporaryFile(data.join(volume::DOWNLOAD));
     tokio::select! {
         result = download_snapshot(url, &download.0, progress) => result?,
-        never = headroom::keep_flushing(|| Some(download.0.clone())) => match never {},
+        never = headroom::sync_periodically(|| Some(download.0.clone())) => match never {},
     }
     Ok(download)
 }
@@ -117,7 +117,7 @@ pub(crate) async fn restore_download(
     let length = files::metadata(path)?.len();
     // The download has taken its space already.
     let free = volume::free_space(data, spec.history.volume_bytes, 1)? + length;
-    let fits_twice = length <= largest_staged(free, 0);
+    let fits_twice = length <= max_staged_bytes(free, 0);
     if !is_tested || fits_twice && !can_check(path, headroom::free_memory()).await? {
         return restore_copy(spec, version, directories, download).await;
     }
@@ -169,7 +169,7 @@ async fn restore_copy(
     let database = directories.data.join(UNFINISHED).join(volume::DATABASE);
     tokio::select! {
         result = build(spec, version, directories, &snapshot.0) => result?,
-        never = headroom::keep_flushing(|| Some(database.clone())) => match never {},
+        never = headroom::sync_periodically(|| Some(database.clone())) => match never {},
     }
     // The kernel frees a deleted file's pages and blocks at its last close. etcd's start does not wait for that.
     let last_handle = File::open(&snapshot.0);
@@ -272,7 +272,7 @@ async fn build(
     }
     run(&tool(&programs)?, &arguments, sandbox).await?;
     if !files::exists(&unfinished.join(volume::DATABASE))? {
-        return Err(JobError::MissingTool);
+        return Err(JobError::MissingEtcdutl);
     }
     if let Some(index) = spec.first_raft_index {
         let advance = move || {
@@ -380,7 +380,7 @@ pub(crate) fn tool(programs: &Path) -> Result<PathBuf, JobError> {
     // Before 3.5, `etcdctl` did it.
     let tools = ["etcdutl", "etcdctl"].map(|tool| programs.join(tool));
     let mut tools = tools.into_iter().filter(|tool| tool.is_file());
-    tools.next().ok_or(JobError::MissingTool)
+    tools.next().ok_or(JobError::MissingEtcdutl)
 }
 
 /// Has it restore something.

@@ -24,7 +24,7 @@ pub(crate) async fn upload(
     progress: impl Fn(u64, u64) + Send + 'static,
 ) -> anyhow::Result<()> {
     let (url, header, encryptor) =
-        SnapshotEncryptor::upload(url)?.context("the scheduler has sent no key")?;
+        SnapshotEncryptor::start_upload(url)?.context("the scheduler has sent no key")?;
     let file = File::open(path).await.with_path("open", path)?;
     let metadata = file.metadata().await.with_path("stat", path)?;
     let (length, mut sent) = (metadata.len(), 0);

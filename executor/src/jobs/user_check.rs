@@ -20,7 +20,7 @@ pub(crate) struct Successor {
     may_use_other_agent: bool,
     /// Whether this agent has `--no-switch_user`, and so runs the new member as the agent's own
     /// user regardless of `service.user`.
-    keeps_user_of_agent: bool,
+    runs_as_agent_user: bool,
 }
 
 impl Successor {
@@ -36,7 +36,7 @@ impl Successor {
         }
         Successor {
             may_use_other_agent: request.has_spare_agent,
-            keeps_user_of_agent: flags.is_some_and(|json| disables_switch_user(&json)),
+            runs_as_agent_user: flags.is_some_and(|json| disables_switch_user(&json)),
         }
     }
 }
@@ -59,15 +59,15 @@ pub(super) async fn validate(
     host: &str,
     sandbox: &Path,
 ) -> Result<(), String> {
-    if is_unknown(user).await {
+    if is_unknown_user(user).await {
         return Err(format!(
             "user {user} does not exist on agent {host}. Create it there"
         ));
     }
-    if successor.may_use_other_agent || successor.keeps_user_of_agent {
+    if successor.may_use_other_agent || successor.runs_as_agent_user {
         return Ok(());
     }
-    match closed_directory::for_user(user, sandbox).await {
+    match closed_directory::find_for_user(user, sandbox).await {
         Some(closed) => Err(format!("on agent {host}, {closed}")),
         None => Ok(()),
     }
@@ -75,7 +75,7 @@ pub(super) async fn validate(
 
 /// Whether `user` does not exist on this agent. This runs `id`, because users can also come from a
 /// directory service.
-async fn is_unknown(user: &str) -> bool {
+async fn is_unknown_user(user: &str) -> bool {
     let result = Command::new("id").arg("--").arg(user).output().await;
     result.is_ok_and(|output| !output.status.success())
 }
@@ -102,7 +102,7 @@ mod tests {
         ] {
             let successor = Successor {
                 may_use_other_agent,
-                keeps_user_of_agent,
+                runs_as_agent_user: keeps_user_of_agent,
             };
             let result = validate("nobody", successor, "host", &sandbox).await;
             assert_eq!(result.is_err(), is_refused, "{successor:?}: {result:?}");

@@ -117,7 +117,7 @@ async fn verify(request: &VerifyBackup, sandbox: &Path) -> Result<DataSeen, JobE
     downloaded.map_err(JobError::Download)?;
     restoring::run(&tool, &arguments, sandbox).await?;
     if !sandbox.join(DIRECTORY).exists() {
-        return Err(JobError::MissingTool);
+        return Err(JobError::MissingEtcdutl);
     }
 
     let (mut etcd, revision) = LoneEtcd::start(&programs, &of_member, sandbox, 0).await?;

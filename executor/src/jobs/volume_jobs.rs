@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 use etcd_launch::room::TOLD_EVERY;
 use etcd_launch::volume_jobs::{
-    DATABASE_ONLY, Export, Job, JobState, KeptData, Stage, VolumeReport, VolumeRequest,
+    DATABASE_ONLY_REVISION, Export, Job, JobState, KeptData, Stage, VolumeReport,
+    VolumeRequest,
 };
 use etcd_launch::{ExecutorMessage, FORMAT, LaunchSpec};
 use mesos_v1::ExecutorHandle;
@@ -37,7 +38,7 @@ impl Progress {
 
     /// Updates the transfer percentage of a running job. The connection of a refused upload may
     /// keep sending after its job has failed, and that progress must not revive the job.
-    fn transferred(&self, bytes: u64, total: u64) {
+    fn set_transferred(&self, bytes: u64, total: u64) {
         let is_running = |job: &Job| {
             matches!(
                 job.state,
@@ -57,11 +58,11 @@ impl Progress {
 struct Worker<'a> {
     spec: &'a LaunchSpec,
     directories: &'a Directories,
-    stage: Progress,
-    export: Progress,
+    stage_progress: Progress,
+    export_progress: Progress,
     /// The set-aside directory whose WAL has already been applied to its database, and the
     /// resulting revision. A retry of the export then only has to upload.
-    applied: Cell<Option<(PathBuf, i64)>>,
+    applied_wal: Cell<Option<(PathBuf, i64)>>,
 }
 
 /// Runs the jobs that the scheduler requests, and reports on the volume, for as long as the task
@@ -81,28 +82,28 @@ pub(crate) async fn run(
     let worker = Worker {
         spec,
         directories,
-        stage: Progress::default(),
-        export: Progress::default(),
-        applied: Cell::default(),
+        stage_progress: Progress::default(),
+        export_progress: Progress::default(),
+        applied_wal: Cell::default(),
     };
     let stages = run_requested_jobs(
         requests.clone(),
         |it| it.stage.clone().map(|job| (job.id.clone(), job)),
-        &worker.stage,
+        &worker.stage_progress,
         async |job| worker.stage(job).await,
         async || worker.remove_staged().await,
     );
     let exports = run_requested_jobs(
         requests.clone(),
         |it| it.export.clone().map(|job| (job.id.clone(), job)),
-        &worker.export,
+        &worker.export_progress,
         async |job| worker.export(job).await,
         async || {},
     );
     tokio::select! {
         never = Box::pin(stages) => never,
         never = Box::pin(exports) => never,
-        never = worker.keep_reporting(&handle, requests) => never,
+        never = worker.send_volume_reports(&handle, requests) => never,
     }
 }
 
@@ -154,7 +155,7 @@ impl Worker<'_> {
     async fn stage(&self, job: Stage) -> Result<(), JobState> {
         // Switch to `Transferring` before the first report, because for a staging job `Processing`
         // means that `etcdutl` is running.
-        self.stage.transferred(0, job.bytes);
+        self.stage_progress.set_transferred(0, job.bytes);
         let next_spec = Box::new(LaunchSpec {
             identity: job.identity,
             peers: job.peers,
@@ -172,9 +173,9 @@ impl Worker<'_> {
         let Directories { sandbox, data } = self.directories;
         let version = program_check::check_programs(self.spec, sandbox)
             .await
-            .map_err(|refusal| headroom::failed(refusal.into()))?;
+            .map_err(|refusal| headroom::failed_state(refusal.into()))?;
         let fits = restoring::fits_on_volume(&next_spec, version, data)
-            .map_err(|error| headroom::failed(error.into()))?;
+            .map_err(|error| headroom::failed_state(error.into()))?;
         if !fits {
             return Err(JobState::NoCapacity(
                 "the volume has no space for the backup beside the current data"
@@ -182,15 +183,20 @@ impl Worker<'_> {
             ));
         }
         let staging = async {
-            let progress = |bytes| self.stage.transferred(bytes, job.bytes);
+            let progress = |bytes| self.stage_progress.set_transferred(bytes, job.bytes);
             let download =
                 restoring::download_to_volume(&job.url, data, progress).await?;
-            self.stage.set(JobState::Processing);
+            self.stage_progress.set(JobState::Processing);
             restoring::restore_download(&next_spec, version, self.directories, download)
                 .await?;
             Ok(volume::finish_staging(data, &next_spec.identity)?)
         };
-        headroom::guarded(Box::pin(staging), data, self.spec.history.volume_bytes).await
+        headroom::run_within_limits(
+            Box::pin(staging),
+            data,
+            self.spec.history.volume_bytes,
+        )
+        .await
     }
 
     async fn remove_staged(&self) {
@@ -210,7 +216,7 @@ impl Worker<'_> {
                 .await
                 .map_err(io::Error::other)
                 .flatten()
-                .map_err(|error| headroom::failed(error.into()))?;
+                .map_err(|error| headroom::failed_state(error.into()))?;
         }
         let set_aside_dir = match &job.copy {
             Some(copy) => kept_data::find(&self.directories.data, copy),
@@ -223,13 +229,13 @@ impl Worker<'_> {
             let why = "a reseed has reused its database for the running member";
             return Err(JobState::Failed(why.to_owned()));
         }
-        let revision = match self.applied.take() {
+        let revision = match self.applied_wal.take() {
             Some((directory, revision)) if directory == set_aside_dir => revision,
             // The WAL has no entries that the database lacks, so the database is exported as it is.
-            _ if kept_data::is_database_only(&set_aside_dir) => DATABASE_ONLY,
+            _ if kept_data::is_database_only(&set_aside_dir) => DATABASE_ONLY_REVISION,
             _ => {
                 let applying = self.apply_wal(&set_aside_dir);
-                let applied = headroom::guarded(
+                let applied = headroom::run_within_limits(
                     Box::pin(applying),
                     &self.directories.data,
                     self.spec.history.volume_bytes,
@@ -239,11 +245,15 @@ impl Worker<'_> {
                 applied?
             }
         };
-        self.applied.set(Some((set_aside_dir.clone(), revision)));
-        let (url, progress) = (format!("{}/{revision}", job.url), self.export.clone());
+        self.applied_wal
+            .set(Some((set_aside_dir.clone(), revision)));
+        let (url, progress) = (
+            format!("{}/{revision}", job.url),
+            self.export_progress.clone(),
+        );
         let database = set_aside_dir.join(volume::DATABASE);
         let sent = upload(&url, &database, move |bytes, total| {
-            progress.transferred(bytes, total)
+            progress.set_transferred(bytes, total)
         })
         .await;
         sent.map_err(|why| JobState::Failed(format!("cannot upload the data: {why:#}")))
@@ -260,10 +270,11 @@ impl Worker<'_> {
         match restoring::finish(self.spec, set_aside_dir, &self.directories.sandbox).await
         {
             Err(error)
-                if error.is_of_removed_member() && self.spec.generation.is_reader() =>
+                if error.is_removed_member_error()
+                    && self.spec.generation.is_reader() =>
             {
                 warn!(%error, "the member was removed from its cluster; exporting its database alone");
-                Ok(DATABASE_ONLY)
+                Ok(DATABASE_ONLY_REVISION)
             }
             applied => applied,
         }
@@ -271,13 +282,15 @@ impl Worker<'_> {
 
     /// Sends the scheduler a volume report after each request and each change of a job. The report
     /// is also repeated periodically while staged or set-aside data takes up space on the volume.
-    async fn keep_reporting(
+    async fn send_volume_reports(
         &self,
         handle: &ExecutorHandle,
         mut requests: watch::Receiver<VolumeRequest>,
     ) -> ! {
-        let (mut stages, mut exports) =
-            (self.stage.0.subscribe(), self.export.0.subscribe());
+        let (mut stages, mut exports) = (
+            self.stage_progress.0.subscribe(),
+            self.export_progress.0.subscribe(),
+        );
         loop {
             let is_periodic = tokio::select! {
                 Ok(()) = requests.changed() => false,
@@ -348,8 +361,8 @@ impl Worker<'_> {
 fn release_and_list(data: &Path, request: &VolumeRequest) -> io::Result<Vec<KeptData>> {
     let mut remaining = Vec::new();
     for directory in volume::directories_set_aside(data)? {
-        match kept_data::read(&directory)? {
-            Some(kept) if request.covers(&kept) => {
+        match kept_data::read_marker(&directory)? {
+            Some(kept) if request.allows_deleting(&kept) => {
                 kept_data::release(&directory)?;
                 if request.needs_space {
                     aside_removal::delete(&[directory]);
@@ -401,12 +414,12 @@ mod tests {
             state: JobState::Processing,
         }));
         let state = || progress.0.borrow().clone().unwrap().state;
-        progress.transferred(1, 2);
+        progress.set_transferred(1, 2);
         assert_eq!(state(), JobState::Transferring { percent: 50 });
 
         let failed = JobState::Failed("404".to_owned());
         progress.set(failed.clone());
-        progress.transferred(2, 2);
+        progress.set_transferred(2, 2);
         assert_eq!(state(), failed);
     }
 }

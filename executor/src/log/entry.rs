@@ -20,7 +20,7 @@ const FATAL_PREFIXES: [&str; 6] = [
 
 /// The message with which etcd rejects its flags. It is fatal, although etcd logs it only as a
 /// warning before it exits (`startEtcdOrProxyV2` in etcdmain).
-const INVALID_FLAGS: &str = "failed to verify flags";
+const INVALID_FLAGS_MESSAGE: &str = "failed to verify flags";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Level {
@@ -84,7 +84,7 @@ impl Entry {
             line: line.to_owned(),
             level,
             is_fatal: level >= Some(Level::Panic)
-                || message == INVALID_FLAGS
+                || message == INVALID_FLAGS_MESSAGE
                 || FATAL_PREFIXES.iter().any(|start| line.starts_with(start)),
             finding: messages::classify(&format!("{message}: {error}")),
             message,
@@ -104,7 +104,7 @@ impl Entry {
 }
 
 /// Removes the source port from a network error, in which Go prints a connection as
-/// `SOURCE:PORT->TARGET:PORT`. The source port changes with each attempt, which would make one
+/// `WORKSPACE_ROOT:PORT->TARGET:PORT`. The source port changes with each attempt, which would make one
 /// fault look like many.
 fn without_source_port(error: &str) -> String {
     if let Some((source, target)) = error.split_once("->")

@@ -13,7 +13,7 @@ use super::messages::Finding;
 use super::snapshot_progress::SnapshotProgress;
 
 /// An error is forgotten when etcd has not logged it again for this long.
-const ERROR_EXPIRES_AFTER: Duration = Duration::from_secs(30);
+const ERROR_TTL: Duration = Duration::from_secs(30);
 
 /// A repeating error is reported only if etcd has logged it within this time. An older error would
 /// not explain a fault that has just begun.
@@ -28,20 +28,20 @@ const CLIENT_ERRORS: [&str; 3] = ["context deadline exceeded", "context canceled
 
 /// How long after its last logged probe failure a peer counts as recovered. etcd logs a failing
 /// peer every 5 s, and logs nothing when the peer recovers (`monitorProbingStatus` in rafthttp).
-const PROBE_FAILURE_EXPIRES_AFTER: Duration = Duration::from_secs(7);
+const PROBE_FAILURE_TTL: Duration = Duration::from_secs(7);
 
 /// How long a peer's probes must keep failing before the peer counts as unreachable. etcd's prober
 /// can log two more failures after the peer has recovered.
-const UNREACHABLE_AFTER: Duration = Duration::from_secs(9);
+const UNREACHABLE_THRESHOLD: Duration = Duration::from_secs(9);
 
 /// The failures found in the logs of all etcd processes of one task. Clones share the same state.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LogFindings(Arc<Mutex<Findings>>);
+pub(crate) struct LogFindings(Arc<Mutex<FindingsState>>);
 
 #[derive(Debug, Default)]
-struct Findings {
+struct FindingsState {
     exit_reason: Option<String>,
-    lock_wait: Option<String>,
+    lock_wait_message: Option<String>,
     /// The recent errors, keyed by the `msg` field of their log lines.
     errors: BTreeMap<String, Streak>,
     failed_probes: BTreeMap<MemberId, Streak>,
@@ -52,34 +52,34 @@ struct Findings {
 /// A series of one or more occurrences of a log message, without a long gap between them.
 #[derive(Debug)]
 struct Streak {
-    first: Instant,
-    last: Instant,
+    first_seen: Instant,
+    last_seen: Instant,
     text: String,
 }
 
 impl Streak {
-    fn extended(before: Option<Streak>, text: String, now: Instant) -> Self {
+    fn start_or_extend(before: Option<Streak>, text: String, now: Instant) -> Self {
         Streak {
-            first: before.map_or(now, |streak| streak.first),
-            last: now,
+            first_seen: before.map_or(now, |streak| streak.first_seen),
+            last_seen: now,
             text,
         }
     }
 
     fn proves_peer_unreachable(&self) -> bool {
-        self.last - self.first >= UNREACHABLE_AFTER
+        self.last_seen - self.first_seen >= UNREACHABLE_THRESHOLD
     }
 }
 
 impl LogFindings {
-    fn lock_and_expire(&self, now: Instant) -> MutexGuard<'_, Findings> {
+    fn lock_and_expire(&self, now: Instant) -> MutexGuard<'_, FindingsState> {
         let mut findings = self.0.lock();
         findings
             .errors
-            .retain(|_, streak| now - streak.last < ERROR_EXPIRES_AFTER);
+            .retain(|_, streak| now - streak.last_seen < ERROR_TTL);
         findings
             .failed_probes
-            .retain(|_, streak| now - streak.last < PROBE_FAILURE_EXPIRES_AFTER);
+            .retain(|_, streak| now - streak.last_seen < PROBE_FAILURE_TTL);
 
         findings
     }
@@ -90,10 +90,11 @@ impl LogFindings {
         let (message, error) = (&entry.message, entry.error.as_str());
         let has_finding = |finding| entry.finding == Some(finding);
         let mut findings = self.lock_and_expire(now);
-        findings.lock_wait = has_finding(Finding::DatabaseLocked).then(|| entry.quote());
+        findings.lock_wait_message =
+            has_finding(Finding::DatabaseLocked).then(|| entry.quote());
         findings.is_data_closed |= entry.finding == Some(Finding::DataClosed);
         if let Some(finding) = entry.finding {
-            findings.snapshot = findings.snapshot.after(finding, now);
+            findings.snapshot = findings.snapshot.after_finding(finding, now);
         }
         if has_finding(Finding::StreamUp)
             && let Some(peer) = entry.peer
@@ -106,7 +107,7 @@ impl LogFindings {
         }
         let before = findings.errors.remove(message);
         if findings.errors.len() < MAX_ERRORS {
-            let streak = Streak::extended(before, entry.quote(), now);
+            let streak = Streak::start_or_extend(before, entry.quote(), now);
             findings.errors.insert(message.to_owned(), streak);
         }
         if !has_finding(Finding::ProbeFailed) {
@@ -117,7 +118,7 @@ impl LogFindings {
         };
         let before = findings.failed_probes.remove(&peer);
         let was_down = before.as_ref().is_some_and(Streak::proves_peer_unreachable);
-        let streak = Streak::extended(before, truncate(error), now);
+        let streak = Streak::start_or_extend(before, truncate(error), now);
         let is_down = streak.proves_peer_unreachable();
         findings.failed_probes.insert(peer, streak);
         is_down && !was_down
@@ -126,9 +127,9 @@ impl LogFindings {
     /// Resets the findings when an etcd process has exited, and stores its `fatal` log entry as the
     /// exit reason.
     pub(crate) fn process_exited(&self, fatal: Option<&Entry>) {
-        *self.lock_and_expire(Instant::now()) = Findings {
+        *self.lock_and_expire(Instant::now()) = FindingsState {
             exit_reason: fatal.map(Entry::quote),
-            ..Findings::default()
+            ..FindingsState::default()
         };
     }
 
@@ -140,7 +141,7 @@ impl LogFindings {
     /// Whether the running etcd is waiting for the file lock on its database, according to its
     /// latest log line.
     pub(crate) fn awaits_database_lock(&self, now: Instant) -> bool {
-        self.lock_and_expire(now).lock_wait.is_some()
+        self.lock_and_expire(now).lock_wait_message.is_some()
     }
 
     /// Whether the running etcd has closed its WAL and its database on its way to exit.
@@ -156,14 +157,15 @@ impl LogFindings {
     /// the lock on its database, returns the message about that wait instead.
     pub(crate) fn repeated_error(&self, now: Instant) -> Option<String> {
         let findings = self.lock_and_expire(now);
-        if let Some(lock_wait) = &findings.lock_wait {
+        if let Some(lock_wait) = &findings.lock_wait_message {
             return Some(lock_wait.clone());
         }
         let errors = findings.errors.values();
         let repeated = errors.filter(|streak| {
-            streak.last > streak.first && now - streak.last < MAX_REPORTED_ERROR_AGE
+            streak.last_seen > streak.first_seen
+                && now - streak.last_seen < MAX_REPORTED_ERROR_AGE
         });
-        let oldest = repeated.min_by_key(|streak| streak.first);
+        let oldest = repeated.min_by_key(|streak| streak.first_seen);
         oldest.map(|streak| streak.text.clone())
     }
 
@@ -184,7 +186,7 @@ impl LogFindings {
 mod tests {
     use super::*;
 
-    const PROBE: &str = r#"{"level":"warn","msg":"prober detected unhealthy status","remote-peer-id":"b1","error":"i/o timeout"}"#;
+    const PROBE_FAILURE_LINE: &str = r#"{"level":"warn","msg":"prober detected unhealthy status","remote-peer-id":"b1","error":"i/o timeout"}"#;
 
     fn clock() -> impl Fn(u64) -> Instant {
         let start = Instant::now();
@@ -217,7 +219,7 @@ mod tests {
             ("rename: a->b", "rename: a->b"),
         ] {
             let (findings, at) = (LogFindings::default(), clock());
-            let line = PROBE.replace("i/o timeout", error);
+            let line = PROBE_FAILURE_LINE.replace("i/o timeout", error);
             for second in [0, 5, 10] {
                 findings.record(&Entry::parse(&line), at(second));
             }
@@ -260,13 +262,13 @@ mod tests {
         let (findings, at) = (LogFindings::default(), clock());
         let reconnected = r#"{"level":"info","msg":"established TCP streaming connection with remote peer","remote-peer-id":"b1"}"#;
         for (second, line, is_news, is_down) in [
-            (0, PROBE, false, false),
-            (5, PROBE, false, false),
+            (0, PROBE_FAILURE_LINE, false, false),
+            (5, PROBE_FAILURE_LINE, false, false),
             (6, reconnected, false, false),
-            (10, PROBE, false, false),
-            (15, PROBE, false, false),
-            (20, PROBE, true, true),
-            (25, PROBE, false, true),
+            (10, PROBE_FAILURE_LINE, false, false),
+            (15, PROBE_FAILURE_LINE, false, false),
+            (20, PROBE_FAILURE_LINE, true, true),
+            (25, PROBE_FAILURE_LINE, false, true),
             (33, "", false, false),
         ] {
             assert_eq!(findings.record(&Entry::parse(line), at(second)), is_news);

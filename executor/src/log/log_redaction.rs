@@ -21,26 +21,26 @@ const SECRET_FIELDS: [&str; 6] = [
 
 /// The fields that are redacted only in debug lines and in lines about v2 API requests. In all
 /// other lines, etcd itself leaves the values out of `request`.
-const SECRET_AT_DEBUG: [&str; 2] = ["request", "request-uri"];
-const V2_REQUEST: &[u8] = b"Method:";
+const DEBUG_SECRET_FIELDS: [&str; 2] = ["request", "request-uri"];
+const V2_REQUEST_MARKER: &[u8] = b"Method:";
 
 /// The markers after which etcd's WebSocket proxy logs the content of a frame.
-const WEBSOCKET_FRAMES: [&[u8]; 2] = [b"[read] read payload:", b"[write] scanned"];
+const WEBSOCKET_FRAME_MARKERS: [&[u8]; 2] = [b"[read] read payload:", b"[write] scanned"];
 
 /// The marker that precedes the session token in etcd's warning about a slow login.
-const SESSION_TOKEN: &[u8] = b"simple_token:";
+const SESSION_TOKEN_MARKER: &[u8] = b"simple_token:";
 
 /// The marker after which `etcdutl snapshot status` prints the key and value of a record that it
 /// cannot decode.
-const UNDECODABLE_RECORD: &[u8] = b"cannot unmarshal value, ";
+const UNDECODABLE_RECORD_MARKER: &[u8] = b"cannot unmarshal value, ";
 
 /// Replaces the secrets in a log line with `[redacted]`. Handles both JSON lines and the console
 /// format, whose lines end with the same JSON fields.
 pub(crate) fn redact(line: &mut Vec<u8>) {
     let head = &line[..line.len().min(48)];
     let is_debug = find(head, b"debug").is_some();
-    let has_values = is_debug || find(line, V2_REQUEST).is_some();
-    for marker in WEBSOCKET_FRAMES {
+    let has_values = is_debug || find(line, V2_REQUEST_MARKER).is_some();
+    for marker in WEBSOCKET_FRAME_MARKERS {
         if is_debug && let Some(start) = find(line, marker).map(|at| at + marker.len()) {
             let message = string_value_range(line, "msg")
                 .filter(|message| message.contains(&start));
@@ -48,17 +48,23 @@ pub(crate) fn redact(line: &mut Vec<u8>) {
             line.splice(start..end, MASK.iter().copied());
         }
     }
-    let request_fields: &[&str] = if has_values { &SECRET_AT_DEBUG } else { &[] };
+    let request_fields: &[&str] = if has_values {
+        &DEBUG_SECRET_FIELDS
+    } else {
+        &[]
+    };
     for &field in SECRET_FIELDS.iter().chain(request_fields) {
         if let Some(value) = string_value_range(line, field) {
             line.splice(value, MASK.iter().copied());
         }
     }
-    if let Some(at) = find(line, UNDECODABLE_RECORD) {
-        let record = at + UNDECODABLE_RECORD.len()..;
+    if let Some(at) = find(line, UNDECODABLE_RECORD_MARKER) {
+        let record = at + UNDECODABLE_RECORD_MARKER.len()..;
         line.splice(record, MASK.iter().copied());
     }
-    if let Some(start) = find(line, SESSION_TOKEN).map(|at| at + SESSION_TOKEN.len()) {
+    if let Some(start) =
+        find(line, SESSION_TOKEN_MARKER).map(|at| at + SESSION_TOKEN_MARKER.len())
+    {
         let length = line[start..]
             .iter()
             .take_while(|byte| byte.is_ascii_alphanumeric())

@@ -43,7 +43,7 @@ pub(crate) enum Finding {
 
 /// The phrases that identify each finding. The first matching row wins, so a message about damaged
 /// data that wraps an error such as "permission denied" is classified as a `HostError`.
-const MESSAGES: &[(Finding, &[&str])] = &[
+const FINDING_PHRASES: &[(Finding, &[&str])] = &[
     (Finding::Serving, &["serving client traffic"]),
     (Finding::StreamUp, &["established TCP streaming"]),
     (Finding::StreamLost, &["lost TCP streaming"]),
@@ -54,10 +54,10 @@ const MESSAGES: &[(Finding, &[&str])] = &[
     (Finding::DatabaseLocked, &["db file is flocked"]),
     (Finding::HostError, HOST_ERRORS),
     (Finding::Behind, &[") is out of range [lastIndex("]),
-    (Finding::MemberRemoved, MEMBER_REMOVED),
+    (Finding::MemberRemoved, MEMBER_REMOVED_PHRASES),
     (Finding::Differs, &["found data inconsistency with peers"]),
-    (Finding::WrongDatabase, WRONG_DATABASE),
-    (Finding::Damaged, DAMAGED),
+    (Finding::WrongDatabase, CORRUPT_DATABASE_PHRASES),
+    (Finding::Damaged, DAMAGED_PHRASES),
     (Finding::SnapshotArriving, &["receiving database snapshot"]),
     (
         Finding::SnapshotSaved,
@@ -80,14 +80,14 @@ const HOST_ERRORS: &[&str] = &[
     "out of memory",
 ];
 
-const MEMBER_REMOVED: &[&str] = &[
+const MEMBER_REMOVED_PHRASES: &[&str] = &[
     // Logged by raft when `--force-new-cluster` removes the other members and cannot add the local
     // member back.
     "removed all voters",
     "the member has been permanently removed from the cluster",
 ];
 
-const WRONG_DATABASE: &[&str] = &[
+const CORRUPT_DATABASE_PHRASES: &[&str] = &[
     // Errors that bbolt reports when it opens the database file or walks its pages.
     "invalid database",
     "checksum error",
@@ -110,7 +110,7 @@ const WRONG_DATABASE: &[&str] = &[
     "cannot unmarshal value",
 ];
 
-const DAMAGED: &[&str] = &[
+const DAMAGED_PHRASES: &[&str] = &[
     // All errors of etcd's `wal` package about the content of a WAL file.
     "wal: crc mismatch",
     "walpb: crc mismatch",
@@ -140,7 +140,7 @@ const DAMAGED: &[&str] = &[
 
 pub(super) fn classify(text: &str) -> Option<Finding> {
     let matches = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
-    let row = MESSAGES.iter().find(|(_, phrases)| matches(phrases));
+    let row = FINDING_PHRASES.iter().find(|(_, phrases)| matches(phrases));
     row.map(|(finding, _)| *finding)
 }
 

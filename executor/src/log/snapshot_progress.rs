@@ -29,14 +29,14 @@ pub(crate) enum SnapshotProgress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct AppliedSnapshot {
     pub(crate) arrival_began: Instant,
-    pub(crate) applying_took: Duration,
+    pub(crate) apply_duration: Duration,
     pub(crate) applied_at: Instant,
 }
 
 impl SnapshotProgress {
     /// Returns the progress after a log line. Each step needs the one before, so that the last
     /// lines about one snapshot cannot hide that the next one is arriving.
-    pub(super) fn after(self, finding: Finding, now: Instant) -> Self {
+    pub(super) fn after_finding(self, finding: Finding, now: Instant) -> Self {
         match (self, finding) {
             (Self::Ready, _) | (_, Finding::Ready) => Self::Ready,
             (_, Finding::SnapshotArriving) => Self::Arriving { arrival_began: now },
@@ -57,7 +57,7 @@ impl SnapshotProgress {
                 Finding::SnapshotApplied,
             ) => Self::Applied(AppliedSnapshot {
                 arrival_began,
-                applying_took: now - since,
+                apply_duration: now - since,
                 applied_at: now,
             }),
             _ => self,
@@ -90,7 +90,7 @@ mod tests {
             let mut progress = SnapshotProgress::default();
             for message in messages {
                 let finding = Entry::parse(message).finding.unwrap();
-                progress = progress.after(finding, Instant::now());
+                progress = progress.after_finding(finding, Instant::now());
             }
             assert_eq!(
                 matches!(progress, SnapshotProgress::Applied(_)),

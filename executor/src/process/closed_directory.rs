@@ -12,12 +12,12 @@ use tokio::process::Command;
 
 /// The exit code of `test -x` for a directory that cannot be entered. `chroot` uses codes from 125
 /// up for its own failures.
-const NOT_SEARCHABLE: i32 = 1;
+const NOT_SEARCHABLE_EXIT_CODE: i32 = 1;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct ClosedDirectory(PathBuf);
+pub(crate) struct InaccessibleDirectory(PathBuf);
 
-impl fmt::Display for ClosedDirectory {
+impl fmt::Display for InaccessibleDirectory {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             formatter,
@@ -36,20 +36,23 @@ fn ancestors_from_root(path: &Path) -> Vec<&Path> {
 }
 
 /// Returns the topmost ancestor of `path` that the executor itself cannot enter, if any.
-pub(crate) fn find(path: &Path) -> Option<ClosedDirectory> {
+pub(crate) fn find(path: &Path) -> Option<InaccessibleDirectory> {
     let is_closed = |directory: &&Path| {
         let entered = std::fs::metadata(directory.join("."));
         entered.is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
     };
     let closed = ancestors_from_root(path).into_iter().find(is_closed)?;
-    Some(ClosedDirectory(closed.to_owned()))
+    Some(InaccessibleDirectory(closed.to_owned()))
 }
 
 /// Finds an ancestor of `path` that `user` cannot enter. The test runs as that user, because mode
 /// bits do not reflect ACLs. Returns `None` if there is no such directory, or if the executor
 /// cannot switch to that user.
-pub(crate) async fn for_user(user: &str, path: &Path) -> Option<ClosedDirectory> {
-    let (group, groups) = (ids(user, "-g").await?, ids(user, "-G").await?);
+pub(crate) async fn find_for_user(
+    user: &str,
+    path: &Path,
+) -> Option<InaccessibleDirectory> {
+    let (group, groups) = (group_ids(user, "-g").await?, group_ids(user, "-G").await?);
     let test = async |directory: &Path| {
         let mut command = Command::new("chroot");
         command
@@ -64,8 +67,8 @@ pub(crate) async fn for_user(user: &str, path: &Path) -> Option<ClosedDirectory>
     // flags.
     test(Path::new("/")).await.filter(|code| *code == 0)?;
     for directory in ancestors_from_root(path) {
-        if test(directory).await == Some(NOT_SEARCHABLE) {
-            return Some(ClosedDirectory(directory.to_owned()));
+        if test(directory).await == Some(NOT_SEARCHABLE_EXIT_CODE) {
+            return Some(InaccessibleDirectory(directory.to_owned()));
         }
         // Stop here, since the agent creates new directories below `executors` for the next
         // executor.
@@ -77,7 +80,7 @@ pub(crate) async fn for_user(user: &str, path: &Path) -> Option<ClosedDirectory>
 }
 
 /// Returns the IDs that `id` prints for `user` with this flag, separated by commas.
-async fn ids(user: &str, flag: &str) -> Option<String> {
+async fn group_ids(user: &str, flag: &str) -> Option<String> {
     let output = Command::new("id").args([flag, "--", user]).output().await;
     let output = output.ok().filter(|output| output.status.success())?;
     let text = String::from_utf8(output.stdout).ok()?;

@@ -37,7 +37,7 @@ pub(crate) struct ContainerLimits {
 static TASK_RESOURCES: OnceLock<ContainerLimits> = OnceLock::new();
 
 /// Stores the task's resources, as a fallback for limits that cannot be read from the cgroup.
-pub(crate) fn set_task(task: &v1::TaskInfo) {
+pub(crate) fn set_task_resources(task: &v1::TaskInfo) {
     let sum = |name: &str| {
         let of_executor = task.executor.iter().flat_map(|it| &it.resources);
         let named = task
@@ -58,7 +58,7 @@ impl ContainerLimits {
     /// Reads the limits of the container in which this process runs.
     pub(crate) fn read() -> Self {
         let task_resources = TASK_RESOURCES.get().copied().unwrap_or_default();
-        ContainerLimits::of(
+        ContainerLimits::from_cgroups(
             &own_cgroups(),
             Path::new(CGROUP_MOUNT),
             task_resources,
@@ -78,7 +78,7 @@ impl ContainerLimits {
     /// Reads the limits from the cgroup file system at `mount_point`, and falls back to
     /// `task_resources` for a limit that cannot be read. `proc_cgroup` is the content of
     /// `/proc/self/cgroup`.
-    fn of(
+    fn from_cgroups(
         proc_cgroup: &str,
         mount_point: &Path,
         task_resources: Self,
@@ -236,7 +236,7 @@ mod tests {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, format!("{content}\n")).unwrap();
         }
-        let limits = ContainerLimits::of(
+        let limits = ContainerLimits::from_cgroups(
             proc_cgroup,
             mount_point.path(),
             TASK_RESOURCES,

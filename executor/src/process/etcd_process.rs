@@ -76,7 +76,7 @@ impl EtcdProcess {
         socket: Option<&NotifySocket>,
     ) -> io::Result<Self> {
         let mut command = command(program, arguments, sandbox);
-        command.envs(socket.map(NotifySocket::variable));
+        command.envs(socket.map(NotifySocket::env_variable));
         let (links, findings) = Default::default();
         Self::spawn(command, program, arguments, links, findings)
     }

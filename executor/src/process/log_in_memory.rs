@@ -65,7 +65,7 @@ const BASE_MEMORY_BYTES: u64 = 64 << 20;
 
 /// Refuses to start etcd if reading its WAL would exceed the container's memory limit. This can
 /// happen if the WAL was written under a higher limit, or without any limit.
-pub(crate) fn check_start(data: &Path) -> Result<(), Refusal> {
+pub(crate) fn check_wal_fits_in_memory(data: &Path) -> Result<(), Refusal> {
     let Some(memory) = ContainerLimits::read().memory else {
         return Ok(());
     };
@@ -90,10 +90,10 @@ pub(crate) async fn wait_until_log_fills_memory(data: &Path) {
     loop {
         let written = wal::bytes_ever_written(data).saturating_sub(initially_written);
         let used = memory_in_use().unwrap_or_default();
-        match Pressure::of(memory, used, written) {
-            Pressure::Low => tokio::time::sleep(POLL_INTERVAL).await,
-            Pressure::High => tokio::time::sleep(FAST_POLL_INTERVAL).await,
-            Pressure::RunsOut => return,
+        match MemoryPressure::classify(memory, used, written) {
+            MemoryPressure::Low => tokio::time::sleep(POLL_INTERVAL).await,
+            MemoryPressure::High => tokio::time::sleep(FAST_POLL_INTERVAL).await,
+            MemoryPressure::Exhausted => return,
         }
     }
 }
@@ -115,7 +115,9 @@ pub(crate) async fn wait_for_imminent_oom_kill(data: &Path) {
         let lowest = samples.iter().copied().min().unwrap_or(used);
         if is_kill_imminent(memory, lowest, used) {
             let written = wal::bytes_ever_written(data).saturating_sub(initially_written);
-            if Pressure::of(memory, used, written) == Pressure::RunsOut {
+            if MemoryPressure::classify(memory, used, written)
+                == MemoryPressure::Exhausted
+            {
                 return;
             }
         }
@@ -138,41 +140,41 @@ fn is_kill_imminent(memory: u64, earlier: u64, used: u64) -> bool {
 
 /// How close the Raft log has brought the container to its memory limit.
 #[derive(Debug, PartialEq, Eq)]
-enum Pressure {
+enum MemoryPressure {
     Low,
     High,
-    RunsOut,
+    Exhausted,
 }
 
-impl Pressure {
-    fn of(memory: u64, used: u64, written: u64) -> Self {
+impl MemoryPressure {
+    fn classify(memory: u64, used: u64, written: u64) -> Self {
         if used < memory / 2 || written < memory / LOG_MEMORY_DIVISOR {
-            Pressure::Low
+            MemoryPressure::Low
         } else if used < memory / 100 * EXHAUSTED_AT_PERCENT {
-            Pressure::High
+            MemoryPressure::High
         } else {
-            Pressure::RunsOut
+            MemoryPressure::Exhausted
         }
     }
 }
 
 /// How many Raft entries etcd may keep in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct KeptEntries {
+pub(crate) struct EntryLimits {
     /// The number of entries after which etcd writes a Raft snapshot (`--snapshot-count`).
-    pub until_snapshot: u64,
+    pub snapshot_count: u64,
     /// The number of entries that etcd keeps for slow followers. `None` if this etcd version has no
     /// flag for it, or if there is no memory limit.
     pub catch_up_entries: Option<u64>,
 }
 
-impl KeptEntries {
+impl EntryLimits {
     /// Chooses the entry counts from the container's memory limit and the size of the entries in
     /// the current WAL.
     pub(crate) fn of(data: &Path, version: Option<EtcdVersion>, tuning: &Tuning) -> Self {
         let bytes = wal::bytes_per_entry(data).ok().flatten();
         let memory = ContainerLimits::read().memory;
-        KeptEntries::choose(memory, bytes.unwrap_or_default(), version, tuning)
+        EntryLimits::choose(memory, bytes.unwrap_or_default(), version, tuning)
     }
 
     fn choose(
@@ -195,8 +197,8 @@ impl KeptEntries {
         } else {
             None
         };
-        KeptEntries {
-            until_snapshot: fitting_entries(max_entry_bytes)
+        EntryLimits {
+            snapshot_count: fitting_entries(max_entry_bytes)
                 .map_or(max_snapshot_count, |count| count.min(max_snapshot_count)),
             catch_up_entries: catch_up_entries
                 .map(|count| count.min(DEFAULT_CATCH_UP_ENTRIES)),
@@ -218,7 +220,7 @@ impl KeptEntries {
 
     /// Waits until the WAL's entries have become so large that etcd should keep less than two
     /// thirds of the current number for slow followers.
-    pub(crate) async fn wait_until_too_many(
+    pub(crate) async fn wait_until_limit_is_too_high(
         self,
         data: &Path,
         version: Option<EtcdVersion>,
@@ -226,7 +228,7 @@ impl KeptEntries {
     ) {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let current = KeptEntries::of(data, version, tuning);
+            let current = EntryLimits::of(data, version, tuning);
             if current.catch_up_entries < self.catch_up_entries.map(|count| count / 3 * 2)
             {
                 return;
@@ -264,9 +266,9 @@ mod tests {
             let version = EtcdVersion::parse(version);
             let memory = (megabytes > 0).then_some(megabytes << 20);
             let kept =
-                KeptEntries::choose(memory, kilobytes << 10, version, &Tuning::default());
+                EntryLimits::choose(memory, kilobytes << 10, version, &Tuning::default());
             let flags: Vec<String> = kept.flags(version).collect();
-            format!("{} {}", kept.until_snapshot, flags.join(" "))
+            format!("{} {}", kept.snapshot_count, flags.join(" "))
         };
         // Without a memory limit, the defaults apply.
         assert_eq!(kept(0, 1024, "3.7.4"), "10000 ");
@@ -294,8 +296,8 @@ mod tests {
             max_request_bytes: Some(8 << 20),
             ..Tuning::default()
         };
-        let kept = KeptEntries::choose(Some(4096 << 20), 1024, None, &tuning);
-        assert_eq!(kept.until_snapshot, 128);
+        let kept = EntryLimits::choose(Some(4096 << 20), 1024, None, &tuning);
+        assert_eq!(kept.snapshot_count, 128);
     }
 
     #[test]
@@ -309,9 +311,21 @@ mod tests {
 
     #[test]
     fn only_a_log_that_has_grown_is_taken_for_the_reason() {
-        assert_eq!(Pressure::of(1000, 400, 900), Pressure::Low);
-        assert_eq!(Pressure::of(1000, 860, 900), Pressure::High);
-        assert_eq!(Pressure::of(1000, 900, 250), Pressure::RunsOut);
-        assert_eq!(Pressure::of(1000, 990, 249), Pressure::Low);
+        assert_eq!(
+            MemoryPressure::classify(1000, 400, 900),
+            MemoryPressure::Low
+        );
+        assert_eq!(
+            MemoryPressure::classify(1000, 860, 900),
+            MemoryPressure::High
+        );
+        assert_eq!(
+            MemoryPressure::classify(1000, 900, 250),
+            MemoryPressure::Exhausted
+        );
+        assert_eq!(
+            MemoryPressure::classify(1000, 990, 249),
+            MemoryPressure::Low
+        );
     }
 }

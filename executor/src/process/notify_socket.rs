@@ -33,12 +33,12 @@ impl NotifySocket {
     }
 
     /// Returns the name and value of the environment variable that gives etcd the socket's address.
-    pub(crate) fn variable(&self) -> (&'static str, String) {
+    pub(crate) fn env_variable(&self) -> (&'static str, String) {
         ("NOTIFY_SOCKET", format!("@{}", self.name))
     }
 
     /// Waits for `READY=1`, the only message that etcd sends.
-    pub(crate) async fn wait(&self, timeout: Duration) -> io::Result<()> {
+    pub(crate) async fn wait_until_ready(&self, timeout: Duration) -> io::Result<()> {
         let mut message = [0; 16];
         tokio::time::timeout(timeout, self.socket.recv(&mut message)).await??;
         Ok(())

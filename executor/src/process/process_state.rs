@@ -10,16 +10,16 @@ use etcd_launch::health::ProcessState;
 
 /// The delay between the two samples of the threads' states. A thread that waits for a healthy disk
 /// is running again after this time.
-const SAMPLED_AGAIN_AFTER: Duration = Duration::from_millis(500);
+const RESAMPLE_DELAY: Duration = Duration::from_millis(500);
 
 /// Returns why the process is stuck, or `None` if it is running or has exited. If a thread looks
-/// stuck, this blocks for `SAMPLED_AGAIN_AFTER` to confirm it.
-pub(crate) fn of(pid: u32) -> Option<ProcessState> {
+/// stuck, this blocks for `RESAMPLE_DELAY` to confirm it.
+pub(crate) fn stuck_state(pid: u32) -> Option<ProcessState> {
     let first_sample = blocked_threads(pid);
     if first_sample.is_empty() {
         return None;
     }
-    std::thread::sleep(SAMPLED_AGAIN_AFTER);
+    std::thread::sleep(RESAMPLE_DELAY);
     blocked_threads(pid)
         .into_iter()
         .find_map(|(thread, state)| {
@@ -63,10 +63,10 @@ mod tests {
         let pid = Pid::from_child(&child);
         kill_process(pid, Signal::STOP).unwrap();
         waitpid(Some(pid), WaitOptions::UNTRACED).unwrap();
-        let suspended = of(child.id());
+        let suspended = stuck_state(child.id());
         child.kill().unwrap();
         child.wait().unwrap();
         assert_eq!(suspended, Some(ProcessState::Suspended));
-        assert_eq!(of(child.id()), None);
+        assert_eq!(stuck_state(child.id()), None);
     }
 }

@@ -23,9 +23,9 @@ use crate::log::log_findings::LogFindings;
 use crate::log::snapshot_progress::SnapshotProgress;
 use crate::process::etcd_arguments::etcd_arguments;
 use crate::process::etcd_process::{EtcdEnd, EtcdProcess};
-use crate::process::log_in_memory::KeptEntries;
+use crate::process::log_in_memory::EntryLimits;
 use crate::process::program_check;
-use crate::process::reuse::Inventory;
+use crate::process::reuse::BinaryInventory;
 use crate::supervisor::certificates::{CLIENT_FILE, SERVER_CA_FILE};
 use crate::supervisor::reporter::{EtcdSeen, Reporter};
 use crate::supervisor::{backoff, progress};
@@ -135,7 +135,7 @@ pub(crate) async fn run_with_findings(
         has_started: false,
         compares: true,
     };
-    let inventory = Inventory::take(&spec.etcd, sandbox);
+    let inventory = BinaryInventory::capture(&spec.etcd, sandbox);
     match member.live().await {
         Ok(exit) => {
             let mut binaries = None;
@@ -332,10 +332,10 @@ impl<R: Reporter> Member<'_, R> {
     }
 
     /// How etcd is called now, and how many entries of its log that lets it keep.
-    fn arguments(&self) -> (KeptEntries, Vec<String>) {
+    fn arguments(&self) -> (EntryLimits, Vec<String>) {
         let mut spec = self.spec.clone();
-        let kept = KeptEntries::of(self.data(), self.version, &spec.tuning);
-        spec.tuning.snapshot_count = kept.until_snapshot;
+        let kept = EntryLimits::of(self.data(), self.version, &spec.tuning);
+        spec.tuning.snapshot_count = kept.snapshot_count;
         let mut arguments = etcd_arguments(
             &spec,
             self.version,
@@ -376,8 +376,8 @@ impl<R: Reporter> Member<'_, R> {
         let first_answer = tokio::select! {
             // Boxed, since its large state would be part of every outer future.
             answer = Box::pin(self.first_answer()) => answer,
-            never = Box::pin(headroom::keep_flushing(|| self.incoming_snapshot())) => match never {},
-            () = Box::pin(self.wait_until_late()), if is_new_learner => {
+            never = Box::pin(headroom::sync_periodically(|| self.incoming_snapshot())) => match never {},
+            () = Box::pin(self.wait_until_learner_is_late()), if is_new_learner => {
                 // etcd handles no signal before it is ready, so SIGTERM would end it just as abruptly.
                 etcd.kill();
                 tracing::info!("the snapshot is applied, and etcd waits for an entry inside it; restarting the learner, which is quicker than etcd's timeout");
@@ -398,7 +398,7 @@ impl<R: Reporter> Member<'_, R> {
             Ok(answer) => answer,
             Err(refusal) => {
                 tracing::error!(%refusal, "stopping etcd, which must not continue");
-                self.end_etcd(&mut etcd, self.default_grace()).await;
+                self.stop_etcd(&mut etcd, self.default_grace()).await;
                 return Err(refusal);
             }
         };
@@ -428,7 +428,7 @@ impl<R: Reporter> Member<'_, R> {
             never = follow_peers => match never {},
             never = tidy_up => match never {},
             grace = Box::pin(self.wait_until_memory_requires_restart(kept, &client)) => {
-                self.end_etcd(&mut etcd, grace).await;
+                self.stop_etcd(&mut etcd, grace).await;
                 LifeEnd::Renewed
             }
             end = etcd.ended() => LifeEnd::Crashed { end, served: answering_since.elapsed() },
@@ -454,7 +454,7 @@ impl<R: Reporter> Member<'_, R> {
     async fn stop(&self, etcd: &mut EtcdProcess, asked: StopAsked) -> LifeEnd {
         self.reporter.report(Phase::Stopping);
         LifeEnd::Stopped {
-            end: self.end_etcd(etcd, asked.grace).await,
+            end: self.stop_etcd(etcd, asked.grace).await,
         }
     }
 

@@ -33,7 +33,7 @@ pub(super) async fn monitor_followers(
     loop {
         sleep(POLL_INTERVAL).await;
         let metrics = read_metrics(client_url, tls).await.unwrap_or_default();
-        followers = followers.next(&metrics);
+        followers = followers.updated_with(&metrics);
         publish(followers.silent());
     }
 }
@@ -65,7 +65,7 @@ struct Follower {
 }
 
 impl Followers {
-    fn next(&self, metrics: &str) -> Self {
+    fn updated_with(&self, metrics: &str) -> Self {
         if !metrics
             .lines()
             .any(|line| line == "etcd_server_is_leader 1")
@@ -142,7 +142,7 @@ mod tests {
             (metrics(1, "1.000004e+06", "8"), &[]),
             (String::new(), &[]),
         ] {
-            followers = followers.next(&metrics);
+            followers = followers.updated_with(&metrics);
             let expected = silent.iter().copied().map(MemberId).collect();
             assert_eq!(followers.silent(), expected, "{metrics}");
         }

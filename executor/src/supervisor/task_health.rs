@@ -27,11 +27,11 @@ const MAX_READ_INTERVAL: Duration =
 #[derive(Debug, Default)]
 pub(crate) struct TaskHealth {
     /// The latest status update, or `None` if the member is not in the `Answering` phase.
-    answering: Option<v1::TaskStatus>,
-    failures: u32,
+    answering_status: Option<v1::TaskStatus>,
+    consecutive_failures: u32,
     drained_until: Option<Instant>,
     /// The times of the first and the latest successful read since the last gap in service.
-    serving: Option<(Instant, Instant)>,
+    serving_period: Option<(Instant, Instant)>,
 }
 
 impl TaskHealth {
@@ -60,7 +60,8 @@ impl TaskHealth {
                 command: Some(v1::check_status_info::Command { exit_code: Some(1) }),
                 ..Default::default()
             });
-        self.answering = matches!(phase, Phase::Answering { .. }).then(|| status.clone());
+        self.answering_status =
+            matches!(phase, Phase::Answering { .. }).then(|| status.clone());
         status
     }
 
@@ -72,13 +73,13 @@ impl TaskHealth {
         now: Instant,
     ) -> Option<v1::TaskStatus> {
         let since = now - self.serving_for(now).unwrap_or_default();
-        self.serving = serves.then_some((since, now));
-        self.failures = if serves {
+        self.serving_period = serves.then_some((since, now));
+        self.consecutive_failures = if serves {
             0
         } else {
-            self.failures.saturating_add(1)
+            self.consecutive_failures.saturating_add(1)
         };
-        match self.failures {
+        match self.consecutive_failures {
             0 => self.set_healthy(self.drained_until.is_none_or(|until| now >= until)),
             1..UNHEALTHY_AFTER_FAILURES => None,
             _ => self.set_healthy(false),
@@ -87,7 +88,7 @@ impl TaskHealth {
 
     /// Returns how long the member has served without a gap, or `None` if it is not serving.
     pub(crate) fn serving_for(&self, now: Instant) -> Option<Duration> {
-        let (first, last) = self.serving?;
+        let (first, last) = self.serving_period?;
         (now - last <= MAX_READ_INTERVAL).then(|| now - first)
     }
 
@@ -103,7 +104,7 @@ impl TaskHealth {
     pub(crate) fn announce_restart(&mut self, why: &str) -> Option<v1::TaskStatus> {
         // Clear the health so that an update with the restart reason is sent even if the task is
         // already unhealthy.
-        self.answering.as_mut()?.healthy = None;
+        self.answering_status.as_mut()?.healthy = None;
         let mut status = self.set_healthy(false)?;
         let label = v1::Label {
             key: RESTART_REASON.to_owned(),
@@ -114,7 +115,7 @@ impl TaskHealth {
     }
 
     fn set_healthy(&mut self, healthy: bool) -> Option<v1::TaskStatus> {
-        let status = self.answering.as_mut()?;
+        let status = self.answering_status.as_mut()?;
         status.set_reason(v1::task_status::Reason::TaskHealthCheckStatusUpdated);
         let has_changed = status.healthy != Some(healthy);
         status.healthy = Some(healthy);

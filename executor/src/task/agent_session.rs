@@ -17,8 +17,8 @@ pub(crate) fn start(
     sandbox: &Path,
 ) -> Result<(ExecutorHandle, mpsc::Receiver<ExecutorEvent>), ClientSetupError> {
     let tls = TlsSettings::default();
-    if let Some((certificate, key)) =
-        path("LIBPROCESS_SSL_CERT_FILE").zip(path("LIBPROCESS_SSL_KEY_FILE"))
+    if let Some((certificate, key)) = path_from_env("LIBPROCESS_SSL_CERT_FILE")
+        .zip(path_from_env("LIBPROCESS_SSL_KEY_FILE"))
         && let Err(error) = tls.set_client_certificate(&certificate, &key)
     {
         tracing::warn!(%error, "connecting to the agent without a client certificate");
@@ -35,14 +35,14 @@ pub(crate) fn start(
     )
 }
 
-fn path(variable: &str) -> Option<PathBuf> {
+fn path_from_env(variable: &str) -> Option<PathBuf> {
     std::env::var_os(variable).map(PathBuf::from)
 }
 
 /// Returns the PEM-encoded CA certificates for verifying the agent, or `None` to use the system's
 /// CAs.
 fn trusted_cas(sandbox: &Path) -> Option<Vec<u8>> {
-    let mut files = path("LIBPROCESS_SSL_CA_FILE")
+    let mut files = path_from_env("LIBPROCESS_SSL_CA_FILE")
         .into_iter()
         .chain([sandbox.join(DCOS_CA_FILE)]);
     let mut pem = std::env::var(MESOS_CA_VARIABLE)

@@ -20,7 +20,7 @@ use crate::volume;
 /// The minimum time between two reports, which limits the messages that a flapping peer link
 /// causes.
 const MIN_INTERVAL: Duration = Duration::from_millis(250);
-const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(1);
+const CERTIFICATE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(
     reporter: &MesosReporter,
@@ -35,7 +35,7 @@ pub(crate) async fn run(
     loop {
         let is_periodic = tokio::select! {
             changed = timeout(REPORT_INTERVAL, changes.changed()) => changed.is_err(),
-            () = certificate_change(spec, &mut certificate_error) => false,
+            () = wait_for_certificate_change(spec, &mut certificate_error) => false,
         };
         // Check for deleted data only after etcd has started, since it may not have created its
         // files before.
@@ -81,7 +81,7 @@ pub(crate) async fn run(
 
 /// Polls the operator-provided certificate files, and returns when the result of their validation
 /// differs from `last_error`, which it updates. Never returns if there are no such files.
-async fn certificate_change(
+async fn wait_for_certificate_change(
     spec: Option<&LaunchSpec>,
     last_error: &mut Option<CertificateError>,
 ) {
@@ -99,14 +99,14 @@ async fn certificate_change(
             *last_error = error;
             return;
         }
-        sleep(CERTIFICATE_INTERVAL).await;
+        sleep(CERTIFICATE_CHECK_INTERVAL).await;
     }
     std::future::pending().await
 }
 
 async fn diagnostics(process: Option<u32>, findings: &LogFindings) -> Diagnostics {
     let mut diagnostics = Diagnostics::default();
-    let state = tokio::task::spawn_blocking(move || process_state::of(process?));
+    let state = tokio::task::spawn_blocking(move || process_state::stuck_state(process?));
     diagnostics.process = state.await.ok().flatten();
     diagnostics.exit_reason = findings.exit_reason(Instant::now());
     diagnostics.repeated_error = findings.repeated_error(Instant::now());
@@ -128,7 +128,7 @@ async fn is_data_deleted(data: &Path) -> bool {
                 .map(|file| file.path())
                 .filter(|path| path.extension() == Some("wal".as_ref()))
                 .max()
-                .is_none_or(|newest| is_emptied(&newest)),
+                .is_none_or(|newest| is_wal_truncated(&newest)),
             Err(error) => error.kind() == std::io::ErrorKind::NotFound,
         };
         lacks_wal || matches!(database.try_exists(), Ok(false))
@@ -154,7 +154,7 @@ async fn has_other_owner(data: &Path, identity: Option<&Identity>) -> bool {
 /// etcd gives a file the extension `.wal` only after it has written the first record, which begins
 /// with a nonzero length. After a truncation, etcd continues at its old offset, and leaves zeros
 /// before it.
-fn is_emptied(segment: &Path) -> bool {
+fn is_wal_truncated(segment: &Path) -> bool {
     let mut length = [0; 8];
     let read = std::fs::File::open(segment).and_then(|mut file| file.read(&mut length));
     read.is_ok() && length == [0; 8]

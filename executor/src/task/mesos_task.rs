@@ -61,7 +61,7 @@ pub(crate) async fn run() -> anyhow::Result<()> {
         info!("no task was launched; exiting");
         return Ok(());
     };
-    container_limits::set_task(&task);
+    container_limits::set_task_resources(&task);
     tokio::spawn(log_rotation::run(sandbox.clone()));
     let data = task.data.as_deref().unwrap_or_default();
     if let Ok(request) = serde_json::from_slice::<VerifyBackup>(data) {

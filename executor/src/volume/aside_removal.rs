@@ -42,8 +42,9 @@ pub(crate) async fn once_it_votes(data: &Path, client: &MemberClient) {
         tokio::time::sleep(ASK_AGAIN).await;
     }
     loop {
-        let released: Vec<PathBuf> =
-            aside.extract_if(.., |it| !kept_data::is_kept(it)).collect();
+        let released: Vec<PathBuf> = aside
+            .extract_if(.., |it| !kept_data::has_marker(it))
+            .collect();
         // Deleting large files takes time. It runs on another thread, so that a stop does not
         // have to wait.
         let deleted = tokio::task::spawn_blocking(move || delete(&released)).await;

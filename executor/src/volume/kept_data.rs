@@ -14,7 +14,7 @@ use etcd_launch::{ClusterId, LaunchSpec, LogPosition, MemberId, SupersededIdenti
 use crate::volume;
 use crate::volume::files::{self, PathContext};
 
-const MARKER: &str = "kept.json";
+const MARKER_FILE: &str = "kept.json";
 
 /// Returns the marker with which the volume's current data must be protected when it is set aside,
 /// or `None` if it needs no protection. Data is protected if it belongs to another cluster than the
@@ -122,7 +122,7 @@ pub(crate) fn set_aside_for_export(
 pub(crate) fn find(data: &Path, copy: &KeptData) -> Option<PathBuf> {
     let mut directories = volume::directories_set_aside(data).ok()?.into_iter();
     directories.rfind(|set_aside_dir| {
-        read(set_aside_dir).is_ok_and(|kept| kept == Some(*copy))
+        read_marker(set_aside_dir).is_ok_and(|kept| kept == Some(*copy))
             && set_aside_dir.join(volume::DATABASE).is_file()
     })
 }
@@ -130,7 +130,7 @@ pub(crate) fn find(data: &Path, copy: &KeptData) -> Option<PathBuf> {
 /// Whether the database in a set-aside directory must be exported without its WAL, because the WAL
 /// is missing, or its readable part ends before the database's last applied entry.
 pub(crate) fn is_database_only(set_aside_dir: &Path) -> bool {
-    let kept = read(set_aside_dir)
+    let kept = read_marker(set_aside_dir)
         .ok()
         .flatten()
         .filter(|kept| kept.lacks_wal);
@@ -147,22 +147,22 @@ pub(crate) fn lacks_wal(data: &Path) -> io::Result<bool> {
 
 /// Writes the marker file that protects a set-aside directory from deletion. Call this before
 /// moving the data there.
-pub(crate) fn mark(set_aside_dir: &Path, kept: &KeptData) -> io::Result<()> {
-    let new = set_aside_dir.join(format!("{MARKER}.new"));
+pub(crate) fn write_marker(set_aside_dir: &Path, kept: &KeptData) -> io::Result<()> {
+    let new = set_aside_dir.join(format!("{MARKER_FILE}.new"));
     files::write_synced(&new, &serde_json::to_vec(kept)?)?;
-    files::rename(&new, &set_aside_dir.join(MARKER))?;
+    files::rename(&new, &set_aside_dir.join(MARKER_FILE))?;
     files::sync_directory(set_aside_dir)
 }
 
 /// Whether a set-aside directory has a marker, and so must not be deleted. Also returns `true` if
 /// that cannot be determined.
-pub(crate) fn is_kept(set_aside_dir: &Path) -> bool {
-    set_aside_dir.join(MARKER).try_exists().unwrap_or(true)
+pub(crate) fn has_marker(set_aside_dir: &Path) -> bool {
+    set_aside_dir.join(MARKER_FILE).try_exists().unwrap_or(true)
 }
 
 /// Reads the marker of a set-aside directory, or returns `None` if there is no marker.
-pub(crate) fn read(set_aside_dir: &Path) -> io::Result<Option<KeptData>> {
-    let marker = set_aside_dir.join(MARKER);
+pub(crate) fn read_marker(set_aside_dir: &Path) -> io::Result<Option<KeptData>> {
+    let marker = set_aside_dir.join(MARKER_FILE);
     match files::read(&marker) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         text => Ok(Some(
@@ -173,5 +173,5 @@ pub(crate) fn read(set_aside_dir: &Path) -> io::Result<Option<KeptData>> {
 
 /// Removes the marker, so that the directory is cleaned up like any other set-aside data.
 pub(crate) fn release(set_aside_dir: &Path) -> io::Result<()> {
-    files::remove_file(&set_aside_dir.join(MARKER))
+    files::remove_file(&set_aside_dir.join(MARKER_FILE))
 }

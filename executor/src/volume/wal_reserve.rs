@@ -11,21 +11,21 @@ use tracing::warn;
 
 use crate::volume::files;
 
-const RESERVE: &str = "wal.reserve";
+const RESERVE_FILE: &str = "wal.reserve";
 
 fn spare_files(data: &Path) -> [PathBuf; 2] {
     ["member/wal/0.tmp", "member/wal/1.tmp"].map(|name| data.join(name))
 }
 
 /// Reserves the space of etcd's spare WAL file with a hard link. Call this before stopping etcd.
-pub(crate) fn hold(data: &Path) {
+pub(crate) fn reserve(data: &Path) {
     for spare in spare_files(data) {
-        log_failure(files::hard_link(&spare, &data.join(RESERVE)));
+        log_failure(files::hard_link(&spare, &data.join(RESERVE_FILE)));
     }
 }
 
 pub(crate) fn release(data: &Path) {
-    log_failure(files::remove_file(&data.join(RESERVE)));
+    log_failure(files::remove_file(&data.join(RESERVE_FILE)));
 }
 
 /// Deletes the spare WAL files in a data directory whose etcd has exited. etcd leaves such a file

@@ -12,17 +12,17 @@ use crate::sandbox::{Sandbox, superseded};
 
 /// A directory with restricted permissions. Dropping it makes the directory accessible again, so
 /// that the sandbox can be deleted.
-struct Restricted(PathBuf);
+struct RestrictedDirectory(PathBuf);
 
-impl Restricted {
+impl RestrictedDirectory {
     fn new(directory: &Path, mode: u32) -> Self {
         fs::create_dir_all(directory).unwrap();
         fs::set_permissions(directory, Permissions::from_mode(mode)).unwrap();
-        Restricted(directory.to_owned())
+        RestrictedDirectory(directory.to_owned())
     }
 }
 
-impl Drop for Restricted {
+impl Drop for RestrictedDirectory {
     fn drop(&mut self) {
         let _ = fs::set_permissions(&self.0, Permissions::from_mode(0o700));
     }
@@ -53,7 +53,7 @@ fn unreadable_directories_do_not_fail_a_reseed() {
     sandbox.put("owner", "alice");
     executor.stop();
     let _unreadable = ["lost+found", "copies/of-root"]
-        .map(|name| Restricted::new(&sandbox.data().join(name), 0o000));
+        .map(|name| RestrictedDirectory::new(&sandbox.data().join(name), 0o000));
 
     let mut new = sandbox.spec("foreign-2");
     let former = superseded(&old.identity);
@@ -70,7 +70,7 @@ fn unreadable_directories_do_not_fail_a_reseed() {
 #[test]
 fn the_error_of_an_unwritable_volume_names_the_file() {
     let sandbox = Sandbox::new();
-    let _read_only = Restricted::new(&sandbox.data(), 0o500);
+    let _read_only = RestrictedDirectory::new(&sandbox.data(), 0o500);
     let refusal = start_unprivileged(&sandbox, &sandbox.spec("foreign-3")).refusal();
     let Refusal::VolumeUnusable { why, .. } = refusal else {
         panic!("{refusal:?}")

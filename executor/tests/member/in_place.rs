@@ -22,7 +22,7 @@ use crate::snapshots::{self, with_client};
 const DATABASE: &str = "member/snap/db";
 
 /// Returns a random generator with the seed of all property tests, which `.cargo/config.toml` sets.
-fn seeded() -> Rng {
+fn seeded_rng() -> Rng {
     Rng::with_seed(std::env::var("PROPTEST_RNG_SEED").unwrap().parse().unwrap())
 }
 
@@ -38,30 +38,38 @@ fn etcd_3_5_gets_the_database_that_etcdutl_makes() {
 
 #[test]
 fn etcd_3_6_gets_the_database_that_etcdutl_makes() {
-    compare_each_source(6, |rng| snapshots::random(&etcd_of_minor(5), 4096, rng));
+    compare_each_source(6, |rng| {
+        snapshots::random_snapshot(&etcd_of_minor(5), 4096, rng)
+    });
 }
 
 #[test]
 fn etcd_3_7_gets_the_database_that_etcdutl_makes() {
-    compare_each_source(7, |rng| snapshots::random(&etcd_of_minor(6), 4096, rng));
+    compare_each_source(7, |rng| {
+        snapshots::random_snapshot(&etcd_of_minor(6), 4096, rng)
+    });
 }
 
 fn compare_each_source(
     minor: u16,
     snapshot_of_previous_minor: impl FnOnce(&mut Rng) -> Vec<u8>,
 ) {
-    let (binaries, mut rng) = (etcd_of_minor(minor), seeded());
+    let (binaries, mut rng) = (etcd_of_minor(minor), seeded_rng());
     rng.seed(rng.get_seed() * 10 + u64::from(minor));
-    compare(&binaries, &snapshot_of_previous_minor(&mut rng), &mut rng);
+    compare_with_etcdutl_restore(
+        &binaries,
+        &snapshot_of_previous_minor(&mut rng),
+        &mut rng,
+    );
     for page_size in PAGE_SIZES {
-        let snapshot = snapshots::random(&binaries, page_size, &mut rng);
-        compare(&binaries, &snapshot, &mut rng);
+        let snapshot = snapshots::random_snapshot(&binaries, page_size, &mut rng);
+        compare_with_etcdutl_restore(&binaries, &snapshot, &mut rng);
     }
 }
 
 /// Restores the snapshot on three members, checks that each database equals the result of a plain
 /// `etcdutl` restore, and checks that the cluster then accepts writes.
-fn compare(binaries: &Path, snapshot: &[u8], rng: &mut Rng) {
+fn compare_with_etcdutl_restore(binaries: &Path, snapshot: &[u8], rng: &mut Rng) {
     let sandboxes = [(); 3].map(|()| Sandbox::with_etcd(binaries));
     let mut specs = three_members(&sandboxes, "in-place");
     let url = snapshots::serve(snapshot.to_vec());
@@ -69,9 +77,9 @@ fn compare(binaries: &Path, snapshot: &[u8], rng: &mut Rng) {
     let first_raft_index = rng.bool().then(|| rng.u64(1 << 20..1 << 50));
     let mut executors = Vec::new();
     for (sandbox, spec) in sandboxes.iter().zip(&mut specs) {
-        restore_from(spec, &url);
+        set_restore_url(spec, &url);
         (spec.new_revisions, spec.first_raft_index) = (new_revisions, first_raft_index);
-        keep_first_database(sandbox, binaries);
+        capture_restored_database(sandbox, binaries);
         executors.push(Executor::start(sandbox, spec));
     }
     executors
@@ -98,7 +106,8 @@ fn compare(binaries: &Path, snapshot: &[u8], rng: &mut Rng) {
         assert_eq!(merged["meta"][&b"consistent_index"[..]], index);
         // Also compare the hashes from `etcdutl`, which cover each bucket, key and value, and do
         // not depend on this project's database reader.
-        let [merged, expected] = files.each_ref().map(|file| status(binaries, file));
+        let [merged, expected] =
+            files.each_ref().map(|file| snapshot_status(binaries, file));
         assert_eq!(merged, expected);
         assert!(merged.revision > new_revisions);
     }
@@ -114,18 +123,20 @@ fn compare(binaries: &Path, snapshot: &[u8], rng: &mut Rng) {
     // The hashes may differ at first, because the members compact the restored history in the
     // background.
     wait_until("the members have the same hash", || {
-        let hashes = sandboxes.each_ref().map(|sandbox| hash(sandbox, revision));
+        let hashes = sandboxes
+            .each_ref()
+            .map(|sandbox| kv_hash(sandbox, revision));
         hashes[0].is_some() && hashes.iter().all(|hash| *hash == hashes[0])
     });
     for (sandbox, executor) in sandboxes.iter().zip(executors) {
         let file = sandbox.path().join("after.db");
         sandbox.save_snapshot(&file);
-        assert_eq!(status(binaries, &file).revision, revision);
+        assert_eq!(snapshot_status(binaries, &file).revision, revision);
         executor.kill();
     }
 }
 
-fn restore_from(spec: &mut LaunchSpec, url: &str) {
+fn set_restore_url(spec: &mut LaunchSpec, url: &str) {
     spec.restore_from = Some(url.to_owned());
     spec.snapshot_url = Some(url.to_owned());
 }
@@ -136,7 +147,7 @@ fn was_merged(executor: &Executor) -> bool {
 
 /// Wraps the `etcd` binary in a script that copies the restored database to `first.db` before etcd
 /// can change it.
-fn keep_first_database(sandbox: &Sandbox, binaries: &Path) {
+fn capture_restored_database(sandbox: &Sandbox, binaries: &Path) {
     let database = sandbox.data().join(DATABASE);
     let script = format!(
         "#!/bin/sh\n[ ! -e {0} ] || cp -n {0} {1}/first.db\nexec {2}/etcd \"$@\"",
@@ -181,20 +192,20 @@ fn restore_with_etcdutl(
 }
 
 #[derive(Debug, PartialEq)]
-struct Status {
+struct SnapshotStatus {
     hash: u64,
     revision: u64,
     keys: u64,
 }
 
 /// Runs `etcdutl snapshot status` on a database. Panics if bbolt finds a corrupt page.
-fn status(binaries: &Path, database: &Path) -> Status {
+fn snapshot_status(binaries: &Path, database: &Path) -> SnapshotStatus {
     let arguments = ["status", database.to_str().unwrap(), "--write-out=json"];
     let status: serde_json::Value =
         serde_json::from_slice(&etcdutl(binaries, &arguments)).unwrap();
     let [hash, revision, keys] =
         ["hash", "revision", "totalKey"].map(|field| status[field].as_u64().unwrap());
-    Status {
+    SnapshotStatus {
         hash,
         revision,
         keys,
@@ -211,7 +222,7 @@ fn etcdutl(binaries: &Path, arguments: &[&str]) -> Vec<u8> {
 
 /// Returns the member's key-value hash at `revision` and its compaction revision, or `None` if the
 /// member does not have that revision yet.
-fn hash(sandbox: &Sandbox, revision: u64) -> Option<(u32, i64)> {
+fn kv_hash(sandbox: &Sandbox, revision: u64) -> Option<(u32, i64)> {
     with_client(sandbox, async |mut client| {
         let response = client.hash_kv(revision.cast_signed()).await.ok()?;
         Some((response.hash(), response.compact_version()))
@@ -240,7 +251,7 @@ fn small_snapshot() -> Vec<u8> {
 
 /// Returns a sandbox whose volume has a former member's data, that member's launch spec, and the
 /// launch spec of the member that replaces it in a restore.
-fn before_a_restore() -> (Sandbox, LaunchSpec, LaunchSpec) {
+fn sandbox_before_restore() -> (Sandbox, LaunchSpec, LaunchSpec) {
     let sandbox = Sandbox::new();
     let former = sandbox.spec("former");
     let executor = Executor::answering(&sandbox, &former);
@@ -262,8 +273,8 @@ fn names_on_volume(sandbox: &Sandbox) -> Vec<String> {
 /// itself are tested in `etcd_keys::pages::in_place`.
 #[test]
 fn a_kill_at_each_step_leaves_nothing_to_start_on() {
-    let (sandbox, former, mut spec) = before_a_restore();
-    restore_from(&mut spec, &snapshots::serve(small_snapshot()));
+    let (sandbox, former, mut spec) = sandbox_before_restore();
+    set_restore_url(&mut spec, &snapshots::serve(small_snapshot()));
     let real = format!("{}/etcdutl \"$@\"", etcd_directory().display());
     let kill = "kill -9 $PPID; exit 1";
     for command in ["restore", "status"] {
@@ -332,10 +343,10 @@ fn a_damaged_snapshot_is_refused_and_changes_nothing() {
         ),
     ];
 
-    let (sandbox, former, mut spec) = before_a_restore();
+    let (sandbox, former, mut spec) = sandbox_before_restore();
     let names = names_on_volume(&sandbox);
     for (case, snapshot) in cases {
-        restore_from(&mut spec, &snapshots::serve(snapshot));
+        set_restore_url(&mut spec, &snapshots::serve(snapshot));
         let refusal = Executor::start(&sandbox, &spec).refusal();
         assert!(
             matches!(refusal, Refusal::NotRestored { .. }),
@@ -366,7 +377,7 @@ fn an_untested_version_keeps_the_copy_of_etcdutl() {
     );
     sandbox.replace_program("etcd", later.as_bytes());
     let mut spec = sandbox.spec("untested");
-    restore_from(&mut spec, &snapshots::serve(small_snapshot()));
+    set_restore_url(&mut spec, &snapshots::serve(small_snapshot()));
     let executor = Executor::answering(&sandbox, &spec);
     assert!(!was_merged(&executor));
     assert_eq!(sandbox.get("owner"), SECRET_VALUE);

@@ -38,7 +38,7 @@ impl Cluster {
         spec.tuning.snapshot_count = 100;
         let leader_executor = Executor::answering(&leader, &spec);
         let runtime = Runtime::new().unwrap();
-        runtime.block_on(fill(&leader));
+        runtime.block_on(fill_with_keys(&leader));
 
         let mut learner_spec = leader.add_member(&spec, &proxy_sandbox, true);
         learner_spec.listen_host = Some(learner.host().to_string());
@@ -93,7 +93,7 @@ async fn connect(sandbox: &Sandbox) -> Client {
     Client::connect([url], None).await.unwrap()
 }
 
-async fn fill(sandbox: &Sandbox) {
+async fn fill_with_keys(sandbox: &Sandbox) {
     let client = connect(sandbox).await;
     let write = async |writer| {
         let mut client = client.clone();
@@ -106,7 +106,7 @@ async fn fill(sandbox: &Sandbox) {
 }
 
 /// The command lines with which the executor has started etcd.
-fn starts(executor: &Executor) -> Vec<String> {
+fn etcd_command_lines(executor: &Executor) -> Vec<String> {
     let log = executor.log();
     let lines = log
         .lines()
@@ -114,7 +114,7 @@ fn starts(executor: &Executor) -> Vec<String> {
     lines.map(str::to_owned).collect()
 }
 
-fn is_restarted_once_and_serves(minor: u16) {
+fn assert_restarted_once_and_serves(minor: u16) {
     let cluster = Cluster::new(&etcd_of_minor(minor)).with_long_timeout();
     let mut executor = cluster.start_late_learner(Duration::ZERO);
     executor.wait_until_answering();
@@ -130,7 +130,7 @@ fn is_restarted_once_and_serves(minor: u16) {
         start.contains("InitialCorruptCheck=true") || start.contains("corrupt-check=true")
     };
     assert_eq!(
-        Vec::from_iter(starts(&executor).iter().map(checks_data)),
+        Vec::from_iter(etcd_command_lines(&executor).iter().map(checks_data)),
         [true, false]
     );
     cluster.assert_learner_votes_with_all_data();
@@ -138,55 +138,55 @@ fn is_restarted_once_and_serves(minor: u16) {
     // Only that one start skips the check.
     executor.etcd().kill();
     executor.wait_until_answering();
-    assert!(checks_data(&starts(&executor)[2]));
+    assert!(checks_data(&etcd_command_lines(&executor)[2]));
 }
 
 /// The executor dies when it has killed etcd, or when the second etcd has started.
-fn survives_a_kill_during_the_restart(minor: u16) {
+fn assert_survives_kill_during_restart(minor: u16) {
     for starts_before_kill in [1, 2] {
         let mut cluster = Cluster::new(&etcd_of_minor(minor)).with_long_timeout();
         let executor = cluster.start_late_learner(Duration::ZERO);
         wait_until("the restart has begun", || {
             executor.log().contains(RESTART_MESSAGE)
-                && starts(&executor).len() >= starts_before_kill
+                && etcd_command_lines(&executor).len() >= starts_before_kill
         });
         executor.kill();
 
         cluster.learner_spec.history.was_started = true;
         let executor = Executor::answering(&cluster.learner, &cluster.learner_spec);
-        assert_eq!(starts(&executor).len(), 1);
+        assert_eq!(etcd_command_lines(&executor).len(), 1);
         cluster.assert_learner_votes_with_all_data();
     }
 }
 
 #[test]
 fn etcd_3_5_is_restarted_once_and_serves() {
-    is_restarted_once_and_serves(5);
+    assert_restarted_once_and_serves(5);
 }
 
 #[test]
 fn etcd_3_6_is_restarted_once_and_serves() {
-    is_restarted_once_and_serves(6);
+    assert_restarted_once_and_serves(6);
 }
 
 #[test]
 fn etcd_3_7_is_restarted_once_and_serves() {
-    is_restarted_once_and_serves(7);
+    assert_restarted_once_and_serves(7);
 }
 
 #[test]
 fn etcd_3_5_survives_a_kill_during_the_restart() {
-    survives_a_kill_during_the_restart(5);
+    assert_survives_kill_during_restart(5);
 }
 
 #[test]
 fn etcd_3_6_survives_a_kill_during_the_restart() {
-    survives_a_kill_during_the_restart(6);
+    assert_survives_kill_during_restart(6);
 }
 
 #[test]
 fn etcd_3_7_survives_a_kill_during_the_restart() {
-    survives_a_kill_during_the_restart(7);
+    assert_survives_kill_during_restart(7);
 }
 
 #[test]

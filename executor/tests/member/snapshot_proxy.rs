@@ -22,12 +22,12 @@ const PAUSE_BETWEEN_SLOW_CHUNKS: Duration = Duration::from_millis(100);
 /// It runs until its runtime is dropped.
 pub(crate) struct SnapshotProxy {
     /// Snapshots are refused until this is set.
-    permission: Arc<OnceLock<Permission>>,
+    permission: Arc<OnceLock<SnapshotPermission>>,
 }
 
-struct Permission {
+struct SnapshotPermission {
     /// The leader may have cut a snapshot that arrives before this time too early.
-    from: Instant,
+    valid_from: Instant,
     slow_for: Duration,
 }
 
@@ -53,14 +53,21 @@ impl SnapshotProxy {
     /// Lets snapshots through that the leader cuts from now on. Each takes at least `slow_for`, if it is large enough.
     pub(crate) fn allow_snapshots(&self, slow_for: Duration) {
         let from = Instant::now() + Duration::from_millis(300);
-        assert!(self.permission.set(Permission { from, slow_for }).is_ok());
+        assert!(
+            self.permission
+                .set(SnapshotPermission {
+                    valid_from: from,
+                    slow_for
+                })
+                .is_ok()
+        );
     }
 }
 
 async fn forward(
     leader: TcpStream,
     member: Ipv4Addr,
-    permission: Arc<OnceLock<Permission>>,
+    permission: Arc<OnceLock<SnapshotPermission>>,
 ) -> io::Result<()> {
     let (mut from_member, to_member) =
         TcpStream::connect((member, PEER_PORT)).await?.into_split();
@@ -74,14 +81,14 @@ async fn forward(
 async fn forward_requests(
     mut leader: OwnedReadHalf,
     mut member: OwnedWriteHalf,
-    permission: &OnceLock<Permission>,
+    permission: &OnceLock<SnapshotPermission>,
 ) -> io::Result<()> {
     let mut buffer = vec![0; CHUNK_BYTES];
     let mut slow_until = Instant::now();
     while let length @ 1.. = leader.read(&mut buffer).await? {
         if buffer[..length].starts_with(SNAPSHOT_REQUEST) {
             match permission.get() {
-                Some(permission) if permission.from <= Instant::now() => {
+                Some(permission) if permission.valid_from <= Instant::now() => {
                     slow_until = Instant::now() + permission.slow_for;
                 }
                 _ => return Ok(()),

@@ -33,7 +33,11 @@ pub(crate) fn with_client<T>(
 /// Returns a snapshot with random contents, made by the etcd in the directory `binaries`, as if on
 /// a host with this page size. It has users, roles, leases, an alarm, large values, deleted keys
 /// and many free pages.
-pub(crate) fn random(binaries: &Path, page_size: usize, rng: &mut Rng) -> Vec<u8> {
+pub(crate) fn random_snapshot(
+    binaries: &Path,
+    page_size: usize,
+    rng: &mut Rng,
+) -> Vec<u8> {
     let sandbox = Sandbox::with_etcd(binaries);
     let spec = sandbox.spec("source");
     Executor::answering(&sandbox, &spec).stop();
@@ -44,7 +48,7 @@ pub(crate) fn random(binaries: &Path, page_size: usize, rng: &mut Rng) -> Vec<u8
 
     let executor = Executor::answering(&sandbox, &spec);
     with_client(&sandbox, async |mut client| {
-        fill(&mut client, rng).await.unwrap()
+        fill_with_random_data(&mut client, rng).await.unwrap()
     });
     let file = sandbox.path().join("snapshot.db");
     sandbox.save_snapshot(&file);
@@ -52,7 +56,10 @@ pub(crate) fn random(binaries: &Path, page_size: usize, rng: &mut Rng) -> Vec<u8
     fs::read(file).unwrap()
 }
 
-async fn fill(client: &mut Client, rng: &mut Rng) -> Result<(), etcd_client::Error> {
+async fn fill_with_random_data(
+    client: &mut Client,
+    rng: &mut Rng,
+) -> Result<(), etcd_client::Error> {
     for number in 0..rng.usize(1..4) {
         let name = format!("app-{number}");
         client.role_add(&*name).await?;

@@ -18,13 +18,13 @@ use tracing::{info, warn};
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The number of times that an operator has requested a reload of the credential files.
-static RELOADS: AtomicU64 = AtomicU64::new(0);
+static RELOAD_COUNT: AtomicU64 = AtomicU64::new(0);
 
 static CHANGES: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
 
 /// All credential files of the process. The list is global because one thread watches all files,
 /// and a reload applies to all of them.
-static WATCHED: Mutex<Vec<Weak<dyn Watched>>> = Mutex::new(Vec::new());
+static WATCHED_FILES: Mutex<Vec<Weak<dyn Watched>>> = Mutex::new(Vec::new());
 
 /// Watches all credential files of the process until this future is dropped. Returns only if the
 /// watcher has failed. The watcher is a separate thread, so that a hanging mount blocks no async
@@ -36,7 +36,7 @@ pub(crate) async fn watch_files() {
     let _ = thread.spawn(move || {
         while !alive.is_closed() {
             std::thread::sleep(WATCH_INTERVAL);
-            let files = WATCHED.lock().clone();
+            let files = WATCHED_FILES.lock().clone();
             files
                 .iter()
                 .filter_map(Weak::upgrade)
@@ -58,12 +58,12 @@ impl<T: Send + Sync> Watched for CredentialFile<T> {
 
 /// Forces all credential files to be read again, and wakes their users.
 pub(crate) fn reload() {
-    RELOADS.fetch_add(1, Ordering::Relaxed);
+    RELOAD_COUNT.fetch_add(1, Ordering::Relaxed);
     CHANGES.send_replace(());
 }
 
-pub(crate) fn reloads() -> u64 {
-    RELOADS.load(Ordering::Relaxed)
+pub(crate) fn reload_count() -> u64 {
+    RELOAD_COUNT.load(Ordering::Relaxed)
 }
 
 /// A subscription to changes of credential files. A change between two waits is not missed.
@@ -124,26 +124,29 @@ struct State<T> {
     failure: Option<String>,
     /// The version of the files at the last read. It starts as `None`, so that the first check
     /// reads the files again and notices any change since the initial value was loaded.
-    version: Option<Version>,
+    version: Option<FilesVersion>,
     read_at: Instant,
 }
 
 /// Identifies the state of a set of files. It changes when one of the files changes, and when an
 /// operator requests a reload.
 #[derive(PartialEq)]
-pub(crate) struct Version(u64, Vec<Option<Stamp>>);
+pub(crate) struct FilesVersion(u64, Vec<Option<FileStamp>>);
 
-impl Version {
+impl FilesVersion {
     pub(crate) fn of(paths: &[PathBuf]) -> Self {
-        Version(reloads(), paths.iter().map(|path| stamp(path)).collect())
+        FilesVersion(
+            reload_count(),
+            paths.iter().map(|path| file_stamp(path)).collect(),
+        )
     }
 }
 
 /// A file's inode, size and ctime (seconds and nanoseconds). Unlike the mtime, the ctime also
 /// changes with the owner or the mode.
-type Stamp = (u64, u64, i64, i64);
+type FileStamp = (u64, u64, i64, i64);
 
-fn stamp(path: &Path) -> Option<Stamp> {
+fn file_stamp(path: &Path) -> Option<FileStamp> {
     let file = fs::metadata(path).ok()?;
     Some((file.ino(), file.size(), file.ctime(), file.ctime_nsec()))
 }
@@ -170,7 +173,7 @@ impl<T> CredentialFile<T> {
                 read_at: Instant::now(),
             }),
         });
-        let mut watched = WATCHED.lock();
+        let mut watched = WATCHED_FILES.lock();
         watched.retain(|file| file.strong_count() > 0);
         watched.push(Arc::<Self>::downgrade(&file));
         file
@@ -178,7 +181,7 @@ impl<T> CredentialFile<T> {
 
     pub(crate) fn current(&self) -> Arc<T> {
         let mut state = self.state.lock();
-        let version = Some(Version::of(&self.paths));
+        let version = Some(FilesVersion::of(&self.paths));
         let is_retry_due =
             state.failure.is_some() && state.read_at.elapsed() >= RETRY_INTERVAL;
         if version != state.version || is_retry_due {

@@ -18,34 +18,34 @@ pub(crate) const PASSWORD_ITERATIONS: NonZeroU32 = NonZeroU32::new(50_000).unwra
 
 /// The digests of revoked tokens and passwords. All of them are salted with `key`.
 #[derive(Debug)]
-pub(crate) struct RetiredSecrets {
-    pub(crate) key: String,
+pub(crate) struct RevokedDigests {
+    pub(crate) salt: String,
     pub(crate) tokens: BTreeSet<String>,
     pub(crate) passwords: BTreeSet<String>,
 }
 
-impl RetiredSecrets {
+impl RevokedDigests {
     pub(crate) fn has_token(&self, token: TokenId) -> bool {
-        self.tokens.contains(&token.digest(&self.key))
+        self.tokens.contains(&token.digest(&self.salt))
     }
 
     pub(crate) fn has_password(&self, password: &str) -> bool {
         !self.passwords.is_empty()
             && self.passwords.contains(&digest(
                 password.as_bytes(),
-                &self.key,
+                &self.salt,
                 PASSWORD_ITERATIONS,
             ))
     }
 }
 
-/// The current [`RetiredSecrets`]. The secret watcher writes them, and the API and the member client read them through
+/// The current [`RevokedDigests`]. The secret watcher writes them, and the API and the member client read them through
 /// clones of this handle.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RevokedSecrets(Arc<RwLock<Option<RetiredSecrets>>>);
+pub(crate) struct RevokedSecrets(Arc<RwLock<Option<RevokedDigests>>>);
 
 impl RevokedSecrets {
-    pub(crate) fn replace(&self, secrets: RetiredSecrets) {
+    pub(crate) fn replace(&self, secrets: RevokedDigests) {
         *self.0.write() = Some(secrets);
     }
 
@@ -59,7 +59,7 @@ impl RevokedSecrets {
         source.starts_with('/') && self.contains(|secrets| secrets.has_password(password))
     }
 
-    fn contains(&self, has: impl FnOnce(&RetiredSecrets) -> bool) -> bool {
+    fn contains(&self, has: impl FnOnce(&RevokedDigests) -> bool) -> bool {
         let secrets = self.0.read();
         secrets.as_ref().is_some_and(has)
     }

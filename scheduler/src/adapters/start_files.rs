@@ -6,9 +6,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-static AT_START: OnceLock<StartFiles> = OnceLock::new();
+static FILES_AT_STARTUP: OnceLock<StartupFiles> = OnceLock::new();
 
-struct StartFiles {
+struct StartupFiles {
     /// The path and content of the options file. The content is compared, since a new owner or
     /// timestamp is not a change.
     options: Option<(PathBuf, Vec<u8>)>,
@@ -17,11 +17,11 @@ struct StartFiles {
     binary: Option<(PathBuf, u64)>,
 }
 
-impl StartFiles {
+impl StartupFiles {
     fn read(options: Option<&Path>, binary: Option<PathBuf>) -> Self {
         // Skip anything but a regular file: a pipe can be read only once.
         let options = options.filter(|path| path.is_file());
-        StartFiles {
+        StartupFiles {
             options: options
                 .and_then(|path| Some((path.to_owned(), fs::read(path).ok()?))),
             binary: binary
@@ -29,7 +29,7 @@ impl StartFiles {
         }
     }
 
-    fn changed(&self) -> Vec<String> {
+    fn changed_paths(&self) -> Vec<String> {
         let options = self
             .options
             .iter()
@@ -46,12 +46,16 @@ impl StartFiles {
 
 /// Records the options file and the binary, so that `status` can report when they have changed.
 /// Call this before the options are loaded.
-pub(crate) fn note_start_files(options: Option<&Path>) {
-    AT_START.get_or_init(|| StartFiles::read(options, std::env::current_exe().ok()));
+pub(crate) fn record_startup_files(options: Option<&Path>) {
+    FILES_AT_STARTUP
+        .get_or_init(|| StartupFiles::read(options, std::env::current_exe().ok()));
 }
 
 pub(crate) fn changed() -> Vec<String> {
-    AT_START.get().map(StartFiles::changed).unwrap_or_default()
+    FILES_AT_STARTUP
+        .get()
+        .map(StartupFiles::changed_paths)
+        .unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -66,13 +70,13 @@ mod tests {
         for path in [&options, &binary, &new] {
             fs::write(path, "a").unwrap();
         }
-        let files = StartFiles::read(Some(&options), Some(binary.clone()));
+        let files = StartupFiles::read(Some(&options), Some(binary.clone()));
         fs::write(&options, "a").unwrap();
-        assert_eq!(files.changed(), [""; 0]);
+        assert_eq!(files.changed_paths(), [""; 0]);
         fs::write(&options, "b").unwrap();
         fs::rename(new, &binary).unwrap();
         assert_eq!(
-            files.changed(),
+            files.changed_paths(),
             [options, binary].map(|path| path.display().to_string())
         );
     }

@@ -267,7 +267,7 @@ pub(crate) fn needed_scope(method: &Method, route: Option<&str>) -> Scope {
     let Some(path) = route else {
         return Scope::Read;
     };
-    let method = requests::Method::of_request(method.as_str());
+    let method = requests::Method::from_http_method(method.as_str());
     match method.and_then(|method| catalog::find(method, path)) {
         Some(route) => route.scope,
         None if catalog::all().iter().any(|other| other.route.path == path) => {

@@ -7,7 +7,7 @@ use axum::response::Response;
 use etcd_api::agents::{Agent, AgentCommandResult, AgentState, AgentVolume};
 use etcd_api::requests::agents::{ListAgents, MayDeleteAgent};
 use etcd_launch::SlotName;
-use etcd_planner::changes::agents::HostNeeded;
+use etcd_planner::changes::agents::HostDeletionBlocker;
 use etcd_planner::model::offer::{AgentId, Hostname};
 use etcd_planner::model::state::Placement;
 
@@ -46,7 +46,7 @@ pub(crate) fn agents(published: &Published) -> Vec<Agent> {
             .or_insert_with(|| agent_without_pods(published, placement));
         if kept_because.is_none() {
             agent.pods.push(pod.to_string());
-            if let Some(state) = state_by_pod(published, pod) {
+            if let Some(state) = agent_state_from_pod(published, pod) {
                 agent.state = state;
             }
         }
@@ -84,8 +84,14 @@ fn agent_without_pods(published: &Published, placement: &Placement) -> Agent {
 
 /// Returns the state of a pod's agent if an operator has declared the host gone, or if the pod's
 /// task is unreachable. Both take precedence over the master's list of agents.
-fn state_by_pod(published: &Published, pod: SlotName) -> Option<AgentState> {
-    if published.state.slots().get(pod)?.notes().host_gone {
+fn agent_state_from_pod(published: &Published, pod: SlotName) -> Option<AgentState> {
+    if published
+        .state
+        .slots()
+        .get(pod)?
+        .reservation_flags()
+        .host_gone
+    {
         return Some(AgentState::Gone);
     }
     let is_lost = published.task_state(pod) == Some("TASK_UNREACHABLE");
@@ -104,7 +110,7 @@ async fn may_delete(
     };
     let mut result = asking::preview(&state, by, command).await;
     if let Err(Refusal::Command(CommandRefusal::HostNeeded(needed))) = &mut result
-        && let HostNeeded::Moves { pod, why } = needed
+        && let HostDeletionBlocker::MemberIsMoving { pod, why } = needed
     {
         let published = state.published();
         *why = published.status.waiting.get(pod).map(ToString::to_string);

@@ -4,7 +4,7 @@ use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use etcd_api::DryRun;
-use etcd_api::operations::OPERATION_ID;
+use etcd_api::operations::OPERATION_ID_HEADER;
 use etcd_planner::model::state::OperationId;
 use serde::Serialize;
 
@@ -60,7 +60,9 @@ pub(crate) fn with_operation(
     id: Option<OperationId>,
 ) -> Response {
     if let Some(id) = id {
-        response.headers_mut().insert(OPERATION_ID, id.0.into());
+        response
+            .headers_mut()
+            .insert(OPERATION_ID_HEADER, id.0.into());
     }
     response
 }

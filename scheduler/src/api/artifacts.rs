@@ -51,7 +51,7 @@ fn restored_at(state: &ApiState, path: &str) -> Option<String> {
 
 /// The archive of the backup that is being restored or verified, encrypted for the executor that asks.
 async fn backup(state: &ApiState, path: &str, file: &str) -> Option<Response> {
-    let request = state.artifacts.key.read(path, file)?;
+    let request = state.artifacts.key.decrypt_request(path, file)?;
     let path = format!("{ARTIFACT_PATH}{}", request.path);
     let find = || {
         restored_at(state, &path).or_else(|| Some(state.verification.served_at(&path)?.0))
@@ -141,7 +141,7 @@ pub(crate) async fn receive(
     State(state): State<ApiState>,
     body: Body,
 ) -> Response {
-    let Some(request) = state.artifacts.key.read(&path, &file) else {
+    let Some(request) = state.artifacts.key.decrypt_request(&path, &file) else {
         return Refusal::NoSuchProgram.into_response();
     };
     let find = || ExpectedUpload::find(&state.published.borrow(), &request.path);
@@ -153,7 +153,7 @@ pub(crate) async fn receive(
         data: stream::poll_fn(move |context| receiver.poll_recv(context)).boxed(),
         length: None,
     };
-    let (backups, facts) = (Arc::clone(&state.backups), state.facts.clone());
+    let (backups, facts) = (Arc::clone(&state.backups), state.fact_sender.clone());
     let saving =
         spawn_detached(async move { expected.receive(upload, &backups, &facts).await });
     let (mut body, mut opening) = (

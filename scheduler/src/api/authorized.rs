@@ -9,7 +9,7 @@ use etcd_api::requests::{ApiRequest, Method, Route, Scope};
 use super::access::judge_scope;
 use super::refusal::Refused;
 
-type Pairs = Vec<(String, String)>;
+type ParameterValues = Vec<(String, String)>;
 
 /// A request whose client has the required scope, and whose parameters are valid.
 ///
@@ -22,7 +22,7 @@ impl<R: ApiRequest, S: Send + Sync> FromRequestParts<S> for Authorized<R> {
     type Rejection = Refused;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Refused> {
-        let values = authorize(parts, &R::ROUTE, parameters::describe::<R>).await?;
+        let values = authorize(parts, &R::ROUTE, parameters::parameters_of::<R>).await?;
         match parameters::decode(&values) {
             Ok(request) => Ok(Authorized(request)),
             Err(error) => Err(bad_request(&R::ROUTE, &error.to_string())),
@@ -36,19 +36,19 @@ async fn authorize(
     parts: &mut Parts,
     route: &Route,
     describe: fn() -> Vec<Parameter>,
-) -> Result<Pairs, Refused> {
+) -> Result<ParameterValues, Refused> {
     // `http::access_check` has authenticated the client, before any body was read.
     let scope = parts.extensions.get().copied().unwrap_or(Scope::Public);
     judge_scope(scope, route.scope)?;
 
-    let Path(mut values) = Path::<Pairs>::from_request_parts(parts, &())
+    let Path(mut values) = Path::<ParameterValues>::from_request_parts(parts, &())
         .await
         .map_err(IntoResponse::into_response)?;
-    let Query(query) =
-        Query::<Pairs>::try_from_uri(&parts.uri).map_err(IntoResponse::into_response)?;
+    let Query(query) = Query::<ParameterValues>::try_from_uri(&parts.uri)
+        .map_err(IntoResponse::into_response)?;
 
     let mut known_names: Vec<&str> = describe().iter().map(|field| field.name).collect();
-    known_names.retain(|name| !route.has_in_path(name));
+    known_names.retain(|name| !route.has_path_parameter(name));
     for (name, value) in query {
         if known_names.contains(&name.as_str()) {
             values.push((name, value));

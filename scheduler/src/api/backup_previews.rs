@@ -10,7 +10,7 @@ use super::{ApiState, answer};
 use crate::state::commands::Actor;
 
 /// Returns the notes that describe what creating a backup now would do.
-pub(crate) fn notes_of_new_backup(state: &ApiState) -> Vec<String> {
+pub(crate) fn new_backup_notes(state: &ApiState) -> Vec<String> {
     let mut notes = vec!["A backup of all data would be written into the store. Retention may then delete older ones.".to_owned()];
     let last = state.backups.facts().attempt;
     if let Some(running) = last.filter(|backup| backup.state == BackupState::Running) {
@@ -33,7 +33,7 @@ pub(super) fn create(state: &ApiState, by: &Actor, label: Option<String>) -> Ans
     let backup = Backup {
         by: by.to_string(),
         label,
-        notes: notes_of_new_backup(state),
+        notes: new_backup_notes(state),
         ..Backup::default()
     };
     Ok(answer::result(&backup, true))

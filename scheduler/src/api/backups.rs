@@ -20,9 +20,9 @@ use etcd_api::requests::backups::{
 use etcd_api::requests::plan_starts::Restore;
 use etcd_api::requests::restores::CheckRestore;
 use etcd_backup::StoreError;
-use etcd_backup::checked_stream::hold_back_end;
+use etcd_backup::checked_stream::hold_back_last_chunk;
 use etcd_backup::unpacking::Unpacker;
-use etcd_planner::changes::restore::disk_space::Flags;
+use etcd_planner::changes::restore::disk_space::RestoreFlags;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tracing::info;
@@ -83,7 +83,7 @@ async fn create(
     if let Some(label) = &label {
         validate_label(label).map_err(Refused::bad_request)?;
     }
-    state.require_members()?;
+    state.require_not_stopped()?;
     if request.dry_run {
         return backup_previews::create(&state, &by, label);
     }
@@ -107,7 +107,7 @@ pub(crate) async fn start_backup(
             .map(drop)
             .map_err(|error| error.to_string())
     };
-    Ok(jobs::track(state, by, request, work, response).await)
+    Ok(jobs::track_in_progress(state, by, request, work, response).await)
 }
 
 /// Warns that a member's volume keeps the data of this backup only as long as the backup is pinned.
@@ -148,7 +148,7 @@ async fn delete(
     let backup = state.backups.delete(&id).await?;
     info!(%by, id = backup.id, "deleted a backup");
     let request = format!("delete backup {}", backup.id);
-    Ok(jobs::record(&state, by, request, answer::ok(&backup)).await)
+    Ok(jobs::record_completed(&state, by, request, answer::ok(&backup)).await)
 }
 
 async fn verify(
@@ -163,7 +163,7 @@ async fn verify(
     let response = answer::json(StatusCode::ACCEPTED, &backup);
     let request = format!("verify backup {}", backup.id);
     let work = verification_result(state.clone(), backup);
-    Ok(jobs::track(&state, by, request, work, response).await)
+    Ok(jobs::track_in_progress(&state, by, request, work, response).await)
 }
 
 /// The verification's own deadlines bound this wait.
@@ -198,7 +198,7 @@ async fn accept(
     let backup = state.backups.accept(&id).await?;
     info!(%by, id = backup.id, "accepted a backup");
     let request = format!("accept backup {}", backup.id);
-    Ok(jobs::record(&state, by, request, answer::ok(&backup)).await)
+    Ok(jobs::record_completed(&state, by, request, answer::ok(&backup)).await)
 }
 
 fn parse_pin_duration(text: &str) -> Result<Duration, String> {
@@ -230,7 +230,7 @@ async fn pin(
     let backup = state.backups.pin(&id, duration).await?;
     info!(%by, id = backup.id, "pinned a backup");
     let request = format!("pin backup {}", backup.id);
-    Ok(jobs::record(&state, by, request, answer::ok(&backup)).await)
+    Ok(jobs::record_completed(&state, by, request, answer::ok(&backup)).await)
 }
 
 async fn unpin(
@@ -245,7 +245,7 @@ async fn unpin(
     backup.notes.extend(spare_copy_note(&state, &backup.id));
     info!(%by, id = backup.id, "unpinned a backup");
     let request = format!("unpin backup {}", backup.id);
-    Ok(jobs::record(&state, by, request, answer::ok(&backup)).await)
+    Ok(jobs::record_completed(&state, by, request, answer::ok(&backup)).await)
 }
 
 /// The checks of a restore, with its parameters. Without `backup`, the body is the snapshot.
@@ -311,7 +311,7 @@ pub(crate) async fn check_restore(
         ..
     } = command
     {
-        let flags = Flags {
+        let flags = RestoreFlags {
             fenced,
             deletes_old,
             without_saving,
@@ -348,7 +348,7 @@ async fn import(
         |upload| Box::pin(state.backups.import(upload, &name, request.plain_copy));
     let backup = upload::receive(body, request.bytes, import).await?;
     let request = format!("import backup {}", backup.id);
-    Ok(jobs::record(&state, by, request, answer::ok(&backup)).await)
+    Ok(jobs::record_completed(&state, by, request, answer::ok(&backup)).await)
 }
 
 async fn download_backup(
@@ -383,8 +383,9 @@ pub(crate) async fn archive(
     if format == ArchiveFormat::DbZst && version == Version::HTTP_10 {
         // Without chunks, the response needs a length, and only a first pass can tell it.
         let length = length_of(compressed(unpacked(read(0).await?))).await?;
-        let pieces = download::at_most(length, compressed(unpacked(read(0).await?)));
-        let body = Body::from_stream(hold_back_end(pieces.err_into().boxed()));
+        let pieces =
+            download::fail_beyond_length(length, compressed(unpacked(read(0).await?)));
+        let body = Body::from_stream(hold_back_last_chunk(pieces.err_into().boxed()));
         return Ok((headers, sized(length), body).into_response());
     }
     if format == ArchiveFormat::DbZst {
@@ -441,7 +442,7 @@ pub(crate) fn unpacked(
             None => Some((unpacker.finish()?, (archive, None))),
         })
     });
-    hold_back_end(pieces.boxed())
+    hold_back_last_chunk(pieces.boxed())
 }
 
 pub(crate) type Snapshot = BoxStream<'static, Result<Vec<u8>, StoreError>>;

@@ -44,7 +44,7 @@ pub(crate) fn all(published: &Published) -> Vec<Certificate> {
 
 /// Certificates that operators have to renew soon.
 pub(crate) fn warnings(state: &ApiState, published: &Published) -> Vec<String> {
-    let authority = state.certificates.warning(published.state.authority());
+    let authority = state.certificates.warning(published.state.ca_state());
     let api = state.tls.as_ref().and_then(|tls| tls.warning());
     authority.into_iter().chain(api).collect()
 }
@@ -58,7 +58,7 @@ pub(crate) async fn status(
     answer::ok(&TlsStatus {
         enabled: published.target.tls.has_certificates(),
         clients_need_certificates: published.target.tuning.client_cert_auth,
-        authority: published.state.authority().number + 1,
+        authority: published.state.ca_state().number + 1,
         problem: state.certificates.failure(),
         warnings: warnings(&state, &published),
         certificates: all(&published),
@@ -71,7 +71,7 @@ fn in_use(published: &Published) -> Result<Authority, Refusal> {
         Some(why @ WaitingReason::NotAdopted { .. }) => {
             Err(Refusal::NoCertificate(why.to_string()))
         }
-        _ => Ok(published.state.authority().clone()),
+        _ => Ok(published.state.ca_state().clone()),
     }
 }
 
@@ -82,7 +82,10 @@ pub(crate) async fn authority(
 ) -> Answer {
     let published = state.published();
     let numbers = &in_use(&published)?;
-    state.certificates.complete_self_signed(&published).await?;
+    state
+        .certificates
+        .collect_self_signed_certificates(&published)
+        .await?;
     let certificates = state.certificates.for_clients(numbers)?;
     Ok(answer::text(StatusCode::OK, certificates))
 }

@@ -14,7 +14,7 @@ use etcd_api::{Message, PodCommandResult};
 use etcd_launch::SlotName;
 use etcd_planner::model::offer::Hostname;
 use etcd_planner::model::overrides::PlanName;
-use etcd_planner::model::state::{NewPlace, ReplaceOptions};
+use etcd_planner::model::state::{ReplaceLocation, ReplaceOptions};
 
 use super::pods::known_pod;
 use super::refusal::{Answer, Refusal, Refused};
@@ -57,9 +57,9 @@ async fn replace_pod(
 ) -> Answer {
     let pod = known_pod(&state.published(), &request.pod)?;
     let place = match request.place {
-        None | Some(Place::Any) => NewPlace::Any,
-        Some(Place::InPlace) => NewPlace::InPlace,
-        Some(Place::Elsewhere) => NewPlace::Elsewhere,
+        None | Some(Place::Any) => ReplaceLocation::Any,
+        Some(Place::InPlace) => ReplaceLocation::InPlace,
+        Some(Place::Elsewhere) => ReplaceLocation::Elsewhere,
     };
     let force = request.force;
     let command = match request.to {
@@ -67,7 +67,7 @@ async fn replace_pod(
             pod,
             how: ReplaceOptions { place, force },
         },
-        Some(host) if host.is_empty() || place == NewPlace::InPlace => {
+        Some(host) if host.is_empty() || place == ReplaceLocation::InPlace => {
             return Err(Refused::bad_request(
                 "to needs a host, and excludes place=in-place. Nothing was changed.",
             ));
@@ -107,7 +107,7 @@ async fn reset_pod(
         &state,
         by,
         pod,
-        Command::replace(pod, NewPlace::InPlace),
+        Command::replace(pod, ReplaceLocation::InPlace),
         request.dry_run,
     )
     .await
@@ -251,7 +251,7 @@ pub(crate) async fn submit(
         && part.plan == PlanName::RotateCa
         && let Err(error) = state.certificates.look_for_given().await
     {
-        return Err(CommandRefusal::NoAuthorities(error.to_string()).into());
+        return Err(CommandRefusal::CertificatesUnavailable(error.to_string()).into());
     }
     asking::ask_loop(state, by, command).await
 }

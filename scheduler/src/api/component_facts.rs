@@ -29,7 +29,7 @@ pub(super) fn collect(state: &ApiState, published: &Published) -> ComponentFacts
     let backups = &state.backups.facts();
     let mut options = Options::clone(&state.options);
     options.backup = backups.options().clone();
-    let warnings = reports::warnings(backups, &state.members.breaker);
+    let warnings = reports::warnings(backups, &state.etcd_client.breaker);
     let slow_disk = |pod| Some((pod, state.history.slow_write_ms(pod)?));
     let standbys = state.store.standby_reports().unwrap_or_default();
     // This borrow blocks the controllers that write `findings`, so it must end before any other
@@ -40,18 +40,18 @@ pub(super) fn collect(state: &ApiState, published: &Published) -> ComponentFacts
     };
     ComponentFacts {
         options,
-        process: process(state),
-        access: access(state, published),
-        credentials: credentials(state, published, backups),
+        process: process_facts(state),
+        access: access_facts(state, published),
+        credential_problems: credential_problems(state, published, backups),
         certificates: CertificateFacts {
             ca_failure: state.ca_failure(),
-            expiring_ca: state.certificates.expiry(published.state.authority()),
+            expiring_ca: state.certificates.expiry(published.state.ca_state()),
             expiring_api: state.tls.as_ref().and_then(|tls| tls.expiry()),
             default_key_file: state.options.scheduler.state_dir.join(KEY_FILE),
         },
-        standbys: standbys.into_iter().map(standby).collect(),
-        backups: status_facts::of(backups, &warnings, published),
-        rebuild: rebuild(state, backups.options()),
+        standbys: standbys.into_iter().map(standby_facts).collect(),
+        backups: status_facts::collect(backups, &warnings, published),
+        rebuild: rebuild_facts(state, backups.options()),
         role,
         slow_disks: published.pods().into_iter().filter_map(slow_disk).collect(),
         etcd_bugs: etcd_bugs(published),
@@ -59,13 +59,13 @@ pub(super) fn collect(state: &ApiState, published: &Published) -> ComponentFacts
     }
 }
 
-fn process(state: &ApiState) -> ProcessFacts {
+fn process_facts(state: &ApiState) -> ProcessFacts {
     let crashed_tasks = state.crashed_tasks.borrow().clone();
     let deleted_state = state.findings.borrow().deleted_state.clone();
     ProcessFacts {
         name: this_scheduler(),
         version: env!("CARGO_PKG_VERSION"),
-        is_on_dcos: state.started.marathon.app.is_some(),
+        is_on_dcos: state.start_options.marathon.app.is_some(),
         has_temporary_sandbox: state.has_temporary_sandbox(),
         changed_files: start_files::changed(),
         crashed_tasks,
@@ -73,23 +73,23 @@ fn process(state: &ApiState) -> ProcessFacts {
     }
 }
 
-fn access(state: &ApiState, published: &Published) -> AccessFacts {
+fn access_facts(state: &ApiState, published: &Published) -> AccessFacts {
     let (zookeeper, ca_generations) =
-        (state.store.zookeeper(), published.state.authority());
+        (state.store.zookeeper(), published.state.ca_state());
     AccessFacts {
         is_api_open: matches!(*state.access, Access::Open),
-        unchecked_tokens: state.access.warning(),
+        unchecked_tokens_warning: state.access.warning(),
         is_state_world_writable: zookeeper.is_some_and(ZooKeeper::is_world_writable),
         other_state_users: zookeeper.map(ZooKeeper::other_users).unwrap_or_default(),
         shares_client_ca: state
             .tls
             .as_ref()
             .is_some_and(|tls| state.certificates.shares_client_ca(ca_generations, tls)),
-        users_of_members: state.certificates.users_of_members(),
+        users_named_like_members: state.certificates.users_matching_member_certificates(),
     }
 }
 
-fn credentials(
+fn credential_problems(
     state: &ApiState,
     published: &Published,
     backups: &BackupFacts,
@@ -123,7 +123,7 @@ fn credentials(
     problems
 }
 
-fn standby(report: StandbyReport) -> StandbyFacts {
+fn standby_facts(report: StandbyReport) -> StandbyFacts {
     StandbyFacts {
         label: report.status.label().to_owned(),
         version: report.status.version,
@@ -131,18 +131,18 @@ fn standby(report: StandbyReport) -> StandbyFacts {
         is_store_failing: report.is_store_failing,
         differences: report.status.differences,
         changed_files: report.changed_files,
-        other_secrets: report.other_secrets,
+        differing_secrets: report.other_secrets,
     }
 }
 
-fn rebuild(state: &ApiState, options_in_use: &BackupOptions) -> RebuildFacts {
-    let options_in_file = &state.started.options.backup;
+fn rebuild_facts(state: &ApiState, options_in_use: &BackupOptions) -> RebuildFacts {
+    let options_in_file = &state.start_options.options.backup;
     let has_key = state.certificates.has_provided_key();
     let findings = state.findings.borrow();
     RebuildFacts {
-        has_key,
+        has_encryption_key: has_key,
         copy_failure: findings.state_copy_failure.clone(),
-        changed_files: findings.changed_since_kept.clone(),
+        changed_files: findings.changed_since_safe_copy.clone(),
         is_store_overridden: (&options_in_use.store, &options_in_use.credentials)
             != (&options_in_file.store, &options_in_file.credentials),
     }

@@ -17,7 +17,7 @@ use crate::state::freshness;
 use crate::state::published::Published;
 
 /// The plans that apply the configured options to the members.
-const ROLLOUTS: [&str; 3] = ["deploy", "update", "switch-tls"];
+const ROLLOUT_PLANS: [&str; 3] = ["deploy", "update", "switch-tls"];
 
 /// The service states that the DC/OS UI can show. The values are the HTTP status codes that
 /// `fromHttpCode` expects, in `ServiceStatus.ts` of dcos-ui 5.2 and 6.1.
@@ -58,7 +58,7 @@ fn classify(published: &Published, conditions: &[Condition]) -> DcosStatus {
     let is_plan_in_progress = |name| published.plan(name).is_some_and(is_in_progress);
     let has_condition =
         |predicate: fn(&Condition) -> bool| conditions.iter().any(predicate);
-    let has_failed_rollout = ROLLOUTS
+    let has_failed_rollout = ROLLOUT_PLANS
         .into_iter()
         .filter_map(|name| published.plan(name))
         .any(|plan| !plan.errors.is_empty());
@@ -77,14 +77,14 @@ fn classify(published: &Published, conditions: &[Condition]) -> DcosStatus {
             (false, false) => DcosStatus::Deploying,
         };
     }
-    match Verdict::of(conditions) {
+    match Verdict::from_conditions(conditions) {
         Verdict::Down => DcosStatus::Unavailable,
         _ if has_failed_rollout => DcosStatus::Degraded,
         Verdict::Degraded if is_plan_in_progress("recovery") => {
             DcosStatus::DegradedRecovering
         }
         Verdict::Degraded | Verdict::Attention => DcosStatus::Degraded,
-        Verdict::Healthy if !ROLLOUTS.into_iter().any(is_plan_in_progress) => {
+        Verdict::Healthy if !ROLLOUT_PLANS.into_iter().any(is_plan_in_progress) => {
             DcosStatus::Running
         }
         Verdict::Healthy | Verdict::Changing => DcosStatus::Deploying,

@@ -12,7 +12,7 @@ use etcd_planner::plans::{PlanView, Status, StepView};
 use crate::state::published::Published;
 
 /// The plans that apply new options to deployed members, in the order in which they run.
-const ROLLOUTS: [PlanName; 2] = [PlanName::Update, PlanName::SwitchTls];
+const ROLLOUT_PLANS: [PlanName; 2] = [PlanName::Update, PlanName::SwitchTls];
 
 /// The plan that the API shows under `name`.
 pub(super) fn sdk_view(published: &Published, name: &str) -> Option<PlanView> {
@@ -24,7 +24,7 @@ pub(super) fn sdk_view(published: &Published, name: &str) -> Option<PlanView> {
         plan.left_undone.extend(update.left_undone.iter().cloned());
     }
     if let Some((_, rollout)) = active_rollout(published) {
-        merge(published, &mut plan, rollout);
+        merge_rollout_into_deploy(published, &mut plan, rollout);
     }
     // As in the SDK, any error sets the status to ERROR, even if the members still run with the
     // previous options.
@@ -62,17 +62,17 @@ pub(super) fn is_switching_tls(published: &Published) -> bool {
 }
 
 fn active_rollout(published: &Published) -> Option<(PlanName, &PlanView)> {
-    ROLLOUTS.into_iter().find_map(|name| {
+    ROLLOUT_PLANS.into_iter().find_map(|name| {
         let plan = published.plan(name.as_str())?;
         let is_active =
-            !plan.errors.is_empty() || open_steps(published, plan).next().is_some();
+            !plan.errors.is_empty() || incomplete_steps(published, plan).next().is_some();
         is_active.then_some((name, plan))
     })
 }
 
 /// Returns the incomplete steps of `rollout` for pods that are already deployed. A rollout also
 /// waits for new pods, but `deploy` keeps its own steps for those.
-fn open_steps<'a>(
+fn incomplete_steps<'a>(
     published: &'a Published,
     rollout: &'a PlanView,
 ) -> impl Iterator<Item = &'a StepView> {
@@ -90,10 +90,14 @@ fn open_steps<'a>(
         .filter(move |step| step.status != Status::Complete && is_deployed(step.pod))
 }
 
-fn merge(published: &Published, deploy: &mut PlanView, rollout: &PlanView) {
+fn merge_rollout_into_deploy(
+    published: &Published,
+    deploy: &mut PlanView,
+    rollout: &PlanView,
+) {
     let is_deploying = deploy.status != Status::Complete;
     for (phase, rollout_phase) in deploy.phases.iter_mut().zip(&rollout.phases) {
-        for rollout_step in open_steps(published, rollout) {
+        for rollout_step in incomplete_steps(published, rollout) {
             if let Some(step) = phase
                 .steps
                 .iter_mut()
@@ -105,20 +109,20 @@ fn merge(published: &Published, deploy: &mut PlanView, rollout: &PlanView) {
         if !is_deploying {
             phase.strategy = rollout_phase.strategy;
         }
-        phase.status = combined(phase.status, rollout_phase.status);
+        phase.status = combined_status(phase.status, rollout_phase.status);
         phase.waiting = phase
             .waiting
             .take()
             .or_else(|| rollout_phase.waiting.clone());
     }
-    deploy.status = combined(deploy.status, rollout.status);
+    deploy.status = combined_status(deploy.status, rollout.status);
     deploy.waiting = deploy.waiting.take().or_else(|| rollout.waiting.clone());
     deploy.errors.extend(rollout.errors.iter().cloned());
 }
 
 /// Combines the status of `deploy` with that of a rollout. An incomplete `deploy` takes precedence
 /// unless the rollout has failed, because new members join before a rollout continues.
-fn combined(deploy: Status, rollout: Status) -> Status {
+fn combined_status(deploy: Status, rollout: Status) -> Status {
     if deploy == Status::Complete || rollout == Status::Error {
         rollout
     } else {

@@ -51,7 +51,7 @@ pub(crate) async fn show(
 ) -> Response {
     let published = state.published();
     let members = running_members(&published).into_iter();
-    let asked = join_all(members.map(|(pod, url)| ask(&state.members, pod, url)));
+    let asked = join_all(members.map(|(pod, url)| ask(&state.etcd_client, pod, url)));
     let (answers, newest_backup) = tokio::join!(asked, state.backups.show(LATEST));
     let newest = answers.iter().filter(|it| !it.members.is_empty());
     let newest = newest.max_by_key(|it| it.status.as_ref().map(|it| it.raft_index));

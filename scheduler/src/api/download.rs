@@ -13,7 +13,7 @@ use futures_util::{Stream, TryStreamExt};
 
 /// Makes a stream fail instead of yielding the chunk that exceeds the announced `length`. A client
 /// would stop reading at that length, and take the download for complete.
-pub(super) fn at_most<E: Into<BoxError>>(
+pub(super) fn fail_beyond_length<E: Into<BoxError>>(
     length: u64,
     chunks: impl Stream<Item = Result<Vec<u8>, E>>,
 ) -> impl Stream<Item = Result<Vec<u8>, io::Error>> {
@@ -64,7 +64,7 @@ mod tests {
             [(6, [true, true]), (5, [true, false]), (3, [true, false])]
         {
             let chunks = stream::iter([vec![0; 3], vec![0; 3]]).map(io::Result::Ok);
-            let passed: Vec<bool> = at_most(length, chunks)
+            let passed: Vec<bool> = fail_beyond_length(length, chunks)
                 .map(|chunk| chunk.is_ok())
                 .collect()
                 .await;

@@ -11,15 +11,15 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Periodically adds events for changes in the components' faults. Runs for as long as the
 /// scheduler does.
-pub(crate) async fn announce(state: ApiState) {
+pub(crate) async fn log_component_faults(state: ApiState) {
     let mut faults = Faults::default();
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        announce_once(&state, &mut faults);
+        log_fault_changes(&state, &mut faults);
     }
 }
 
-pub(crate) fn announce_once(state: &ApiState, faults: &mut Faults) {
+pub(crate) fn log_fault_changes(state: &ApiState, faults: &mut Faults) {
     let published = state.published();
     let mut component_conditions = state.status_of(&published).conditions;
     component_conditions.retain(|condition| {

@@ -20,31 +20,31 @@ use crate::state::task::spawn_detached;
 const OPERATION_ID_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Records an operation for a change that has already succeeded, and adds its ID to `response`.
-pub(super) async fn record(
+pub(super) async fn record_completed(
     state: &ApiState,
     actor: Actor,
     request: String,
     response: Response,
 ) -> Response {
-    with_id(response, report_start(state, actor, request, Goal::Stored)).await
+    with_operation_id(response, report_start(state, actor, request, Goal::Stored)).await
 }
 
 /// Records an operation for a change that is in progress, and adds its ID to `response`. The
 /// operation ends with the result of `work`.
-pub(super) async fn track(
+pub(super) async fn track_in_progress(
     state: &ApiState,
     actor: Actor,
     request: String,
     work: impl Future<Output = Result<(), String>> + Send + 'static,
     response: Response,
 ) -> Response {
-    let facts = state.facts.clone();
+    let facts = state.fact_sender.clone();
     let id_receiver = report_start(state, actor, request, Goal::Job);
-    let id_receiver = once_stored(id_receiver, move |id| async move {
+    let id_receiver = report_end_once_stored(id_receiver, move |id| async move {
         // If the event loop is gone, the next scheduler ends the operation.
         let _ = facts.send(Fact::JobEnded(id, work.await)).await;
     });
-    with_id(response, id_receiver).await
+    with_operation_id(response, id_receiver).await
 }
 
 /// Records an operation for a prefix restore that is in progress, and adds its ID to `response`.
@@ -57,7 +57,7 @@ pub(super) async fn track_prefix_restore(
     response: Response,
 ) -> Response {
     let begun_at_ms = Some(begun_at_ms);
-    with_id(
+    with_operation_id(
         response,
         report_start(state, actor, request, Goal::PrefixRestore { begun_at_ms }),
     )
@@ -67,7 +67,7 @@ pub(super) async fn track_prefix_restore(
 /// Runs `report_end` in a separate task once the operation is stored, and forwards the operation's
 /// ID. The start and the end of an operation reach the event loop through different queues, so an
 /// end that was sent earlier could overtake its start.
-fn once_stored<F: Future<Output = ()> + Send>(
+fn report_end_once_stored<F: Future<Output = ()> + Send>(
     id_receiver: oneshot::Receiver<OperationId>,
     report_end: impl FnOnce(OperationId) -> F + Send + 'static,
 ) -> oneshot::Receiver<OperationId> {
@@ -100,7 +100,7 @@ fn report_start(
     id_receiver
 }
 
-async fn with_id(
+async fn with_operation_id(
     response: Response,
     id_receiver: oneshot::Receiver<OperationId>,
 ) -> Response {

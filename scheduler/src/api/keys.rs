@@ -46,8 +46,8 @@ pub(crate) fn routes() -> Routes {
         .add(history)
         .add(usage)
         .add(restore)
-        .add(show)
-        .add(stop)
+        .add(show_prefix_restore)
+        .add(stop_prefix_restore)
 }
 
 /// Sends the JSON lines of a streamed response to the client.
@@ -57,7 +57,7 @@ struct LineSender {
     job: Job,
 }
 
-fn append(text: &mut Vec<u8>, line: &KeyLine) {
+fn append_json_line(text: &mut Vec<u8>, line: &KeyLine) {
     // Serializing plain data into a `Vec` cannot fail.
     let _ = serde_json::to_writer(&mut *text, line);
     text.push(b'\n');
@@ -66,7 +66,7 @@ fn append(text: &mut Vec<u8>, line: &KeyLine) {
 impl LineSender {
     async fn send(&self, line: KeyLine) {
         let mut text = Vec::new();
-        append(&mut text, &line);
+        append_json_line(&mut text, &line);
         // Sending fails only if the client has disconnected.
         let _ = self.sender.send(text).await;
     }
@@ -81,7 +81,7 @@ impl LineSender {
             let send = |text| self.sender.blocking_send(text).map_err(io::Error::other);
             let mut text = Vec::new();
             produce(&mut |line| {
-                append(&mut text, &line);
+                append_json_line(&mut text, &line);
                 match text.len() < SEND_BUFFER_BYTES {
                     true => Ok(()),
                     false => send(std::mem::take(&mut text)),
@@ -152,8 +152,11 @@ async fn list_keys(
     State(state): State<ApiState>,
     Extension(actor): Extension<Actor>,
 ) -> Answer {
-    let filter =
-        ReadFilter::of(&request.prefix.unwrap_or_default(), None, request.values);
+    let filter = ReadFilter::for_prefix_or_key(
+        &request.prefix.unwrap_or_default(),
+        None,
+        request.values,
+    );
     list_or_diff(state, actor, &request.id, None, filter, request.limit).await
 }
 
@@ -162,7 +165,7 @@ async fn get_key(
     State(state): State<ApiState>,
     Extension(actor): Extension<Actor>,
 ) -> Answer {
-    let filter = ReadFilter::of("", Some(&request.key), false);
+    let filter = ReadFilter::for_prefix_or_key("", Some(&request.key), false);
     list_or_diff(state, actor, &request.id, None, filter, None).await
 }
 
@@ -171,8 +174,11 @@ async fn diff(
     State(state): State<ApiState>,
     Extension(actor): Extension<Actor>,
 ) -> Answer {
-    let filter =
-        ReadFilter::of(&request.prefix.unwrap_or_default(), None, request.values);
+    let filter = ReadFilter::for_prefix_or_key(
+        &request.prefix.unwrap_or_default(),
+        None,
+        request.values,
+    );
     list_or_diff(
         state,
         actor,
@@ -201,7 +207,7 @@ async fn list_or_diff(
         other => other.map(str::to_owned),
     };
     let limit = limit.unwrap_or(u64::MAX);
-    info!(by = %actor, id, other, with_values = filter.values, "showing keys");
+    info!(by = %actor, id, other, with_values = filter.keeps_values, "showing keys");
     Ok(stream_lines(async move |lines| {
         let (backups, job) = (&state.backups, &lines.job);
         let first = backups.backup_keys(&id, &filter, job).await?;
@@ -211,7 +217,7 @@ async fn list_or_diff(
             Some(id) => Some(backups.backup_keys(id, &filter, job).await?),
         };
         let sending = lines.send_all(move |emit| match second {
-            None => key_listing::keys(&first, limit, emit),
+            None => key_listing::list_keys(&first, limit, emit),
             Some(second) => key_listing::diff(&first, &second, limit, emit),
         });
         sending.await
@@ -228,11 +234,11 @@ async fn history(
     }
     let filter = ReadFilter {
         is_exact: !request.prefix,
-        ..ReadFilter::of(&request.key, None, request.values)
+        ..ReadFilter::for_prefix_or_key(&request.key, None, request.values)
     };
     let since_ms = request.since_ms.unwrap_or_default();
     let mut remaining = request.limit;
-    info!(by = %actor, with_values = filter.values, "showing the history of keys");
+    info!(by = %actor, with_values = filter.keeps_values, "showing the history of keys");
     Ok(stream_lines(async move |lines| {
         let (sender, mut receiver) = mpsc::channel(1);
         let read = state
@@ -263,7 +269,7 @@ async fn usage(
     Authorized(request): Authorized<GetUsage>,
     State(state): State<ApiState>,
 ) -> Answer {
-    state.require_members()?;
+    state.require_not_stopped()?;
     let depth = request
         .depth
         .try_into()
@@ -284,7 +290,7 @@ async fn restore(
     State(state): State<ApiState>,
     Extension(actor): Extension<Actor>,
 ) -> Answer {
-    state.require_members()?;
+    state.require_not_stopped()?;
     // An empty prefix is refused, so that an unset variable in a script cannot restore all keys.
     let prefixes = &request.prefix;
     if prefixes.iter().any(String::is_empty) || prefixes.is_empty() != request.all_keys {
@@ -301,7 +307,7 @@ async fn restore(
     // The prefixes are stored and displayed, so control characters in them are escaped.
     let mut prefixes = prefixes
         .iter()
-        .map(|prefix| etcd_keys::text::escape_bytes(&etcd_keys::text::bytes(prefix)));
+        .map(|prefix| etcd_keys::text::escape_bytes(&etcd_keys::text::unescape(prefix)));
     let revision = match request.revision.map(i64::try_from) {
         Some(Ok(revision @ 1..)) => revision,
         None if request.dry_run => 0,
@@ -353,7 +359,7 @@ async fn restore(
     started_restore.await.map_err(|_| BackupError::Crashed)?
 }
 
-fn newest_restore(state: &ApiState) -> Result<PartialRestore, KeyspaceError> {
+fn newest_prefix_restore(state: &ApiState) -> Result<PartialRestore, KeyspaceError> {
     state
         .backups
         .facts()
@@ -361,22 +367,25 @@ fn newest_restore(state: &ApiState) -> Result<PartialRestore, KeyspaceError> {
         .ok_or(KeyspaceError::NoRestore)
 }
 
-async fn show(_: Authorized<GetPartialRestore>, State(state): State<ApiState>) -> Answer {
-    Ok(answer::ok(&newest_restore(&state)?))
+async fn show_prefix_restore(
+    _: Authorized<GetPartialRestore>,
+    State(state): State<ApiState>,
+) -> Answer {
+    Ok(answer::ok(&newest_prefix_restore(&state)?))
 }
 
-async fn stop(
+async fn stop_prefix_restore(
     Authorized(StopPartialRestore { dry_run }): Authorized<StopPartialRestore>,
     State(state): State<ApiState>,
     Extension(actor): Extension<Actor>,
 ) -> Answer {
     if dry_run {
-        return Ok(answer::result(&newest_restore(&state)?, true));
+        return Ok(answer::result(&newest_prefix_restore(&state)?, true));
     }
     let stopped = state
         .backups
         .stop_prefix_restore(&actor.to_string())
         .await?;
     let request = "stop the partial restore".to_owned();
-    Ok(super::jobs::record(&state, actor, request, answer::ok(&stopped)).await)
+    Ok(super::jobs::record_completed(&state, actor, request, answer::ok(&stopped)).await)
 }

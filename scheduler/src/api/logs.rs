@@ -9,7 +9,7 @@ use etcd_api::requests::pods::GetPodLog;
 use super::pods::known_pod;
 use super::refusal::Answer;
 use super::{ApiState, Authorized, answer};
-use crate::adapters::mesos::log_lines::Writer;
+use crate::adapters::mesos::log_lines::LogWriter;
 use crate::adapters::mesos::logs::{LogError, LogReader, LogStart};
 
 /// The number of log lines that are returned if the request does not specify one.
@@ -32,10 +32,10 @@ pub(crate) async fn show(
         })),
     };
     let writer = match request.executor {
-        true => Writer::Executor,
-        false => Writer::Etcd,
+        true => LogWriter::Executor,
+        false => LogWriter::Etcd,
     };
-    let master = state.master.get().ok_or(LogError::NotListed)?;
+    let master = state.master.get().ok_or(LogError::AgentsNotListed)?;
     let reader = LogReader {
         master,
         published: &published,
@@ -48,7 +48,7 @@ pub(crate) async fn show(
         host: part.host.0,
         lines: part.lines,
         next: part.next.to_string(),
-        more: part.more,
+        more: part.has_more,
         restarted: part.restarted,
     }))
 }
@@ -62,13 +62,13 @@ pub(crate) async fn last_lines_for_web_ui(
     let published = state.published();
     let pod = known_pod(&published, pod).ok();
     let Some((pod, master)) = pod.zip(state.master.get()) else {
-        return Err(LogError::NotListed.to_string());
+        return Err(LogError::AgentsNotListed.to_string());
     };
     let reader = LogReader {
         master,
         published: &published,
         pod,
-        writer: Writer::Etcd,
+        writer: LogWriter::Etcd,
     };
     match tokio::time::timeout(WEB_UI_TIMEOUT, reader.last_lines(WEB_UI_LINES)).await {
         Ok(lines) => lines.map_err(|why| why.to_string()),

@@ -33,7 +33,7 @@ pub(crate) async fn of_member(
     let mut members = running_members(&published).into_iter();
     let page = match members.find(|(index, _)| *index == pod) {
         Some((_, url)) => {
-            client::metrics(&state.members.tls, &url, MEMBER_ANSWERS_WITHIN).await
+            client::metrics(&state.etcd_client.tls, &url, MEMBER_ANSWERS_WITHIN).await
         }
         None => None,
     };

@@ -21,25 +21,25 @@ pub(crate) fn routes() -> Routes {
 }
 
 async fn begin(_: Authorized<BeginMigration>, State(state): State<ApiState>) -> Answer {
-    state.require_members()?;
-    record(&state, true).await
+    state.require_not_stopped()?;
+    set_incomplete(&state, true).await
 }
 
 async fn send_heartbeat(
     _: Authorized<SendMigrationHeartbeat>,
     State(state): State<ApiState>,
 ) -> Answer {
-    heartbeat(&state, true)
+    set_running(&state, true)
 }
 
 async fn end_heartbeat(
     _: Authorized<EndMigrationHeartbeat>,
     State(state): State<ApiState>,
 ) -> Answer {
-    heartbeat(&state, false)
+    set_running(&state, false)
 }
 
-fn heartbeat(state: &ApiState, is_running: bool) -> Answer {
+fn set_running(state: &ApiState, is_running: bool) -> Answer {
     state.backups.set_migration_running(is_running);
     Ok(answer::ok(&Message {
         message: "It is recorded.".to_owned(),
@@ -64,11 +64,17 @@ async fn dismiss(
             },
         ));
     }
-    let response = record(&state, false).await?;
-    Ok(jobs::record(&state, actor, "dismiss the migration".to_owned(), response).await)
+    let response = set_incomplete(&state, false).await?;
+    Ok(jobs::record_completed(
+        &state,
+        actor,
+        "dismiss the migration".to_owned(),
+        response,
+    )
+    .await)
 }
 
-async fn record(state: &ApiState, is_incomplete: bool) -> Answer {
+async fn set_incomplete(state: &ApiState, is_incomplete: bool) -> Answer {
     state.backups.set_migration_incomplete(is_incomplete).await;
     let message = if is_incomplete {
         "A migration is incomplete."

@@ -114,11 +114,11 @@ pub(crate) struct ApiState {
     /// Sends commands to the event loop.
     pub(crate) commands: mpsc::Sender<LoopCommand>,
     /// Notifies the event loop that a job, such as a backup, has ended.
-    pub(crate) facts: FactSender,
+    pub(crate) fact_sender: FactSender,
     /// Opens connections to etcd members.
-    pub(crate) members: Client,
+    pub(crate) etcd_client: Client,
     /// The members whose whole database is being read at present, for example for a snapshot.
-    pub(crate) readers: Readers,
+    pub(crate) database_readers: Readers,
     /// Reads the secrets that options refer to.
     pub(crate) secrets: SecretReader,
     /// What the controllers report for `status`. The API itself writes only `manual_rollback`.
@@ -166,7 +166,7 @@ pub(crate) struct ApiState {
     /// The TLS certificate of this API, or `None` if the API uses plain HTTP.
     pub(crate) tls: Option<Arc<Tls>>,
     /// The options and the Marathon environment with which the scheduler was started.
-    pub(crate) started: Arc<StartOptions>,
+    pub(crate) start_options: Arc<StartOptions>,
 }
 
 impl ApiState {
@@ -185,7 +185,10 @@ impl ApiState {
     /// Whether the state directory is in a temporary Mesos sandbox, so that the next scheduler will
     /// start without it.
     fn has_temporary_sandbox(&self) -> bool {
-        let sandbox = self.started.marathon.sandbox_with_state(&self.options);
+        let sandbox = self
+            .start_options
+            .marathon
+            .sandbox_with_state(&self.options);
         sandbox.is_some_and(|sandbox| sandbox.is_temporary)
     }
 
@@ -212,13 +215,13 @@ impl ApiState {
         // Interrupt before the reset. Otherwise the circuit breaker would still remember the
         // interrupted snapshot.
         self.backups.interrupt_default_backup().await;
-        self.members.breaker.reset();
+        self.etcd_client.breaker.reset();
         self.backups.create(&actor.to_string(), label).await
     }
 
     /// Returns an error if an operator has stopped the cluster. Handlers that need running members
     /// call this first.
-    pub(crate) fn require_members(&self) -> Result<(), CommandRefusal> {
+    pub(crate) fn require_not_stopped(&self) -> Result<(), CommandRefusal> {
         let published = self.published.borrow();
         match ClusterStopped::of(&published.state) {
             Some(stopped) => Err(stopped.into()),

@@ -30,7 +30,11 @@ pub(super) fn routes() -> Routes {
 }
 
 async fn list(_: Authorized<ListOperations>, State(state): State<ApiState>) -> Answer {
-    Ok(answer::ok(&all(&state, &state.published(), Scope::Read)))
+    Ok(answer::ok(&describe_all(
+        &state,
+        &state.published(),
+        Scope::Read,
+    )))
 }
 
 async fn show(
@@ -39,23 +43,33 @@ async fn show(
     Extension(scope): Extension<Scope>,
 ) -> Answer {
     let id = OperationId(id.parse().map_err(|_| Refusal::UnknownOperation(id))?);
-    Ok(answer::ok(&with_keys(&state, scope, find(&state, id)?)))
+    Ok(answer::ok(&with_key_names_in_cause(
+        &state,
+        scope,
+        find_operation(&state, id)?,
+    )))
 }
 
 /// Returns the stored operations, oldest first. Error messages name etcd keys only if `scope`
 /// allows writing.
-pub(crate) fn all(
+pub(crate) fn describe_all(
     state: &ApiState,
     published: &Published,
     scope: Scope,
 ) -> Vec<Operation> {
     let operations = published.state.operations().all().iter();
     operations
-        .map(|operation| with_keys(state, scope, describe(published, operation)))
+        .map(|operation| {
+            with_key_names_in_cause(state, scope, describe(published, operation))
+        })
         .collect()
 }
 
-fn with_keys(state: &ApiState, scope: Scope, mut operation: Operation) -> Operation {
+fn with_key_names_in_cause(
+    state: &ApiState,
+    scope: Scope,
+    mut operation: Operation,
+) -> Operation {
     if scope >= Scope::Write
         && operation.state == OperationState::Failed
         && let Ok(id) = operation.id.parse()
@@ -129,7 +143,7 @@ async fn await_target(
                 .operation
         }
     };
-    started(&state, id)
+    operation_response(&state, id)
 }
 
 async fn announce_target(
@@ -143,18 +157,18 @@ async fn announce_target(
     let known_options = names.filter_map(etcd_config::find_option);
     let command =
         Command::AnnounceUpdate(known_options.map(|row| row.name.to_owned()).collect());
-    started(
+    operation_response(
         &state,
         asking::ask_loop(&state, actor, command).await?.operation,
     )
 }
 
-fn started(state: &ApiState, id: Option<OperationId>) -> Answer {
-    let operation = find(state, id.ok_or(Refusal::Stopping)?)?;
+fn operation_response(state: &ApiState, id: Option<OperationId>) -> Answer {
+    let operation = find_operation(state, id.ok_or(Refusal::Stopping)?)?;
     Ok(answer::with_operation(answer::ok(&operation), id))
 }
 
-fn find(state: &ApiState, id: OperationId) -> Result<Operation, Refused> {
+fn find_operation(state: &ApiState, id: OperationId) -> Result<Operation, Refused> {
     let published = state.published();
     let operation = published.state.operations().get(id);
     let operation = operation.ok_or_else(|| Refusal::UnknownOperation(id.to_string()))?;

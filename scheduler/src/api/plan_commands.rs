@@ -5,7 +5,7 @@
 use axum::body::Bytes;
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
-use etcd_api::backup_id::{self, UNLEASED};
+use etcd_api::backup_id::{self, UNLEASED_SUFFIX};
 use etcd_api::requests::Scope;
 use etcd_api::requests::plans::{ControlDeployPlan, ControlPlan};
 use etcd_api::{DryRun, Message};
@@ -86,7 +86,7 @@ async fn control(
         // The URL may have a password, and all can see what is restored.
         let (url, _) = backup_id::split_user_choice(backup);
         let (url, _) = backup_id::split_with_leased(url);
-        let url = url.strip_suffix(UNLEASED).unwrap_or(url);
+        let url = url.strip_suffix(UNLEASED_SUFFIX).unwrap_or(url);
 
         let begun = state.backups.import_from_url(url, &by.to_string()).await?;
         backup.replace_range(..url.len(), fetched.insert(begun.id));

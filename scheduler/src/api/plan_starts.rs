@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_api::backup_id::{self, UNLEASED, WITH_LEASED};
+use etcd_api::backup_id::{self, UNLEASED_SUFFIX, WITH_LEASED_SUFFIX};
 use etcd_api::requests::plan_starts::{Defragment, PlanStart, Reseed, Restore};
 use etcd_api::requests::{Scope, parameters};
 use etcd_conditions::Pod;
@@ -15,7 +15,7 @@ use crate::state::commands::Command;
 
 /// A parsed request to start a plan.
 #[derive(Debug)]
-pub(super) struct Start {
+pub(super) struct ParsedPlanStart {
     pub(super) command: Command,
     /// The scope that the client needs for the command.
     pub(super) scope: Scope,
@@ -30,31 +30,35 @@ pub(super) struct Start {
 pub(super) fn parse(
     plan: PlanName,
     variables: &BTreeMap<String, String>,
-) -> Result<Start, String> {
+) -> Result<ParsedPlanStart, String> {
     let has_parameter = |name| variables.contains_key(name);
     let (command, scope, is_dry_run) = match plan {
-        PlanName::Maintenance => {
-            (defragment(&decode(variables)?)?, Defragment::SCOPE, false)
-        }
+        PlanName::Maintenance => (
+            defragment(&decode_parameters(variables)?)?,
+            Defragment::SCOPE,
+            false,
+        ),
         PlanName::Restore if has_parameter("BACKUP") == has_parameter("POD") => {
             return Err(
                 "set BACKUP to the id of a backup, latest or a URL, or POD to a pod"
                     .to_owned(),
             );
         }
-        PlanName::Restore if has_parameter("BACKUP") => {
-            (restore(&decode(variables)?)?, Restore::SCOPE, false)
-        }
+        PlanName::Restore if has_parameter("BACKUP") => (
+            restore(&decode_parameters(variables)?)?,
+            Restore::SCOPE,
+            false,
+        ),
         PlanName::Restore => {
-            let request: Reseed = decode(variables)?;
+            let request: Reseed = decode_parameters(variables)?;
             let command = Command::Reseed {
-                fenced: pods(request.fenced.as_deref())?,
-                pod: pod(&request.pod)?,
+                fenced: parse_pods(request.fenced.as_deref())?,
+                pod: parse_pod(&request.pod)?,
             };
             (command, Reseed::SCOPE, request.dry_run)
         }
         _ => {
-            refuse_unknown(variables, &[])?;
+            refuse_unknown_parameters(variables, &[])?;
             let command = Command::TellPlan {
                 verb: PlanVerb::Start,
                 part: PlanPart::plan(plan),
@@ -62,7 +66,7 @@ pub(super) fn parse(
             (command, Scope::Operate, false)
         }
     };
-    Ok(Start {
+    Ok(ParsedPlanStart {
         command,
         scope,
         is_dry_run,
@@ -75,7 +79,7 @@ pub(super) fn parse(
 ///
 /// Fails if the pod's name is invalid, or if `KEEP_REVISIONS` is set without `FREE_SPACE`.
 pub(crate) fn defragment(request: &Defragment) -> Result<Command, String> {
-    let pod = request.pod.as_deref().map(pod).transpose()?;
+    let pod = request.pod.as_deref().map(parse_pod).transpose()?;
     let keep_revisions = match request.keep_revisions {
         count if request.free_space => Some(count.unwrap_or(0)),
         Some(_) => return Err("KEEP_REVISIONS needs FREE_SPACE=true".to_owned()),
@@ -91,37 +95,39 @@ pub(crate) fn defragment(request: &Defragment) -> Result<Command, String> {
 ///
 /// # Errors
 ///
-/// Fails if the name of a fenced pod is invalid, or if both `DROP_LEASED_KEYS` and `WITH_LEASED`
+/// Fails if the name of a fenced pod is invalid, or if both `DROP_LEASED_KEYS` and `WITH_LEASED_SUFFIX`
 /// are set.
 pub(crate) fn restore(request: &Restore) -> Result<Command, String> {
     let mut backup = request.backup.clone();
     match (request.drop_leased_keys, request.with_leased) {
         (true, true) => return Err("DROP_LEASED_KEYS excludes WITH_LEASED".to_owned()),
-        (true, false) => backup.push_str(UNLEASED),
-        (false, true) => backup.push_str(WITH_LEASED),
+        (true, false) => backup.push_str(UNLEASED_SUFFIX),
+        (false, true) => backup.push_str(WITH_LEASED_SUFFIX),
         (false, false) => {}
     }
     Ok(Command::Restore {
         backup: backup_id::with_user_choice(&backup, request.users),
         deletes_old: request.delete_old_data,
         without_saving: request.without_saving_present_data,
-        fenced: pods(request.fenced.as_deref())?,
+        fenced: parse_pods(request.fenced.as_deref())?,
     })
 }
 
-fn decode<T: PlanStart>(variables: &BTreeMap<String, String>) -> Result<T, String> {
-    let valid_names: Vec<&str> = parameters::describe::<T>()
+fn decode_parameters<T: PlanStart>(
+    variables: &BTreeMap<String, String>,
+) -> Result<T, String> {
+    let valid_names: Vec<&str> = parameters::parameters_of::<T>()
         .iter()
         .map(|field| field.name)
         .collect();
-    refuse_unknown(variables, &valid_names)?;
+    refuse_unknown_parameters(variables, &valid_names)?;
     parameters::decode(&Vec::from_iter(variables.clone()))
         .map_err(|error| error.to_string())
 }
 
 /// Refuses any parameter that is not in `valid_names`. If a misspelt dry-run parameter were
 /// silently ignored, the plan would really run.
-fn refuse_unknown(
+fn refuse_unknown_parameters(
     variables: &BTreeMap<String, String>,
     valid_names: &[&str],
 ) -> Result<(), String> {
@@ -134,15 +140,15 @@ fn refuse_unknown(
     }
 }
 
-fn pods(names: Option<&str>) -> Result<Vec<SlotName>, String> {
+fn parse_pods(names: Option<&str>) -> Result<Vec<SlotName>, String> {
     names
         .into_iter()
         .flat_map(|names| names.split(','))
-        .map(pod)
+        .map(parse_pod)
         .collect()
 }
 
-fn pod(name: &str) -> Result<SlotName, String> {
+fn parse_pod(name: &str) -> Result<SlotName, String> {
     Pod::try_from(name.to_owned()).map(|pod| pod.0)
 }
 

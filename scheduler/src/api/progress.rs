@@ -10,7 +10,7 @@ use crate::state::published::Published;
 
 /// Returns how many rounds of restarts all members have completed in the current switch of TLS on
 /// or off.
-pub(super) fn complete_tls_rounds(published: &Published) -> Option<usize> {
+pub(super) fn completed_tls_rounds(published: &Published) -> Option<usize> {
     let launch_configs = published
         .state
         .slots()

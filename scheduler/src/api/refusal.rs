@@ -246,13 +246,13 @@ impl Refusal {
             }
             Self::Timeout(_) => (StatusCode::SERVICE_UNAVAILABLE, "timeout"),
             Self::Store => (StatusCode::INTERNAL_SERVER_ERROR, "store"),
-            Self::Command(CommandRefusal::OtherTarget(_)) => {
+            Self::Command(CommandRefusal::TargetChanged(_)) => {
                 (StatusCode::PRECONDITION_FAILED, "other_target")
             }
             Self::Command(refusal)
                 if matches!(
                     refusal.inner(),
-                    CommandRefusal::Agent(AgentRefusal::NotItsTurn(_))
+                    CommandRefusal::Agent(AgentRefusal::OtherChangeInProgress(_))
                 ) =>
             {
                 (StatusCode::CONFLICT, RETRYABLE_REFUSAL_CODE)
@@ -296,7 +296,7 @@ impl Refusal {
             ) => (StatusCode::CONFLICT, "not_now"),
             Self::Backup(_) => (StatusCode::SERVICE_UNAVAILABLE, "no_store"),
             Self::Keys(KeyspaceError::NoRestore) => (StatusCode::NOT_FOUND, "not_found"),
-            Self::Keys(KeyspaceError::NotStored(_)) => {
+            Self::Keys(KeyspaceError::NotPersisted(_)) => {
                 (StatusCode::SERVICE_UNAVAILABLE, "store")
             }
             Self::Keys(_) => (StatusCode::CONFLICT, "not_now"),

@@ -31,24 +31,24 @@ fn describe(idle: &IdleReservation) -> UnusedReservation {
     }
 }
 
-fn no_master(error: &OperatorError) -> Refusal {
+fn master_error(error: &OperatorError) -> Refusal {
     Refusal::NoMaster(error.to_string())
 }
 
-async fn find(
+async fn find_idle_reservations(
     state: &ApiState,
 ) -> Result<(&OperatorClient, Vec<IdleReservation>), Refusal> {
     let not_yet = || Refusal::NoMaster("not connected yet".to_owned());
     let master = state.master.get().ok_or_else(not_yet)?;
     let found = unused::find(master, &state.published).await;
-    Ok((master, found.map_err(|error| no_master(&error))?))
+    Ok((master, found.map_err(|error| master_error(&error))?))
 }
 
 async fn list(
     Authorized(ListUnusedReservations { in_doubt }): Authorized<ListUnusedReservations>,
     State(state): State<ApiState>,
 ) -> Answer {
-    let (_, found) = find(&state).await?;
+    let (_, found) = find_idle_reservations(&state).await?;
     let found = found.iter().filter(|it| in_doubt || !it.is_in_doubt());
     Ok(answer::ok(&found.map(describe).collect::<Vec<_>>()))
 }
@@ -58,11 +58,11 @@ async fn free(
     State(state): State<ApiState>,
     Extension(actor): Extension<Actor>,
 ) -> Answer {
-    let (master, idle) = find(&state).await?;
+    let (master, idle) = find_idle_reservations(&state).await?;
     let reservation = idle.into_iter().find(|it| it.id.0 == id);
     let unused = reservation.and_then(|reservation| match in_doubt {
-        true => Some(reservation.into_named_by_operator()),
-        false => reservation.if_removed(),
+        true => Some(reservation.into_freeable_by_operator()),
+        false => reservation.into_freeable_if_removed(),
     });
     let unused = unused.ok_or(Refusal::NotUnused(id))?;
     let reservation = unused.reservation();
@@ -75,9 +75,12 @@ async fn free(
     let request = command.to_string();
     asking::ask_loop(&state, actor.clone(), command).await?;
     let freed = unused::free(master, &unused).await;
-    freed.map_err(|error| no_master(&error))?;
-    Ok(
-        super::jobs::record(&state, actor, request, answer::ok(&describe(reservation)))
-            .await,
+    freed.map_err(|error| master_error(&error))?;
+    Ok(super::jobs::record_completed(
+        &state,
+        actor,
+        request,
+        answer::ok(&describe(reservation)),
     )
+    .await)
 }

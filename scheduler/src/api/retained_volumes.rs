@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use etcd_api::requests::agents::{ListRetainedVolumes, SaveRetainedVolumes};
 use etcd_api::{Message, retained_volumes as api};
 use etcd_conditions::Pod;
-use etcd_planner::changes::volumes::save::{SaveError, VolumeState};
+use etcd_planner::changes::volumes::save::{SaveError, SaveState};
 use etcd_planner::status::volumes::Row;
 
 use super::refusal::{Answer, Refusal, Refused};
@@ -77,16 +77,16 @@ pub(super) async fn list(
 
 fn describe(row: &Row) -> api::RetainedVolume {
     let state = match &row.state {
-        VolumeState::Unread => api::VolumeState::Unread,
-        VolumeState::Reading => api::VolumeState::Reading,
-        VolumeState::Empty => api::VolumeState::Empty,
-        VolumeState::Saving => api::VolumeState::Saving,
-        VolumeState::Saved(_) => api::VolumeState::Saved,
-        VolumeState::Failed(_) | VolumeState::BackupLost(_) => api::VolumeState::Failed,
-        VolumeState::Released => api::VolumeState::Released,
+        SaveState::Unread => api::VolumeState::Unread,
+        SaveState::Reading => api::VolumeState::Reading,
+        SaveState::Empty => api::VolumeState::Empty,
+        SaveState::Saving => api::VolumeState::Saving,
+        SaveState::Saved(_) => api::VolumeState::Saved,
+        SaveState::Failed(_) | SaveState::BackupLost(_) => api::VolumeState::Failed,
+        SaveState::Released => api::VolumeState::Released,
     };
     let mut backups = Vec::new();
-    if let VolumeState::Saved(saved) = &row.state {
+    if let SaveState::Saved(saved) = &row.state {
         backups.extend(saved.iter().map(|backup| api::VolumeBackup {
             id: backup.id.clone(),
             is_database_only: backup.is_database_only,

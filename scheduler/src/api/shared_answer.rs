@@ -13,10 +13,10 @@ use tokio::time::Instant;
 /// share the next one. Only one computation runs at a time, on a blocking thread, so that it does
 /// not delay the probes of the members.
 #[derive(Clone, Default)]
-pub(crate) struct SharedAnswer<T>(Arc<Mutex<Option<Computed<T>>>>);
+pub(crate) struct SharedAnswer<T>(Arc<Mutex<Option<ComputedResponse<T>>>>);
 
-struct Computed<T> {
-    began: Instant,
+struct ComputedResponse<T> {
+    began_at: Instant,
     body: T,
 }
 
@@ -31,7 +31,7 @@ impl<T: Clone + Send + 'static> SharedAnswer<T> {
         let mut latest = Arc::clone(&self.0).lock_owned().await;
         if let Some(computed) = latest
             .as_ref()
-            .filter(|computed| computed.began > arrived_at)
+            .filter(|computed| computed.began_at > arrived_at)
         {
             return Some(computed.body.clone());
         }
@@ -39,8 +39,8 @@ impl<T: Clone + Send + 'static> SharedAnswer<T> {
         // The blocking thread owns the lock, since it keeps running if this client disconnects.
         let task = tokio::task::spawn_blocking(move || {
             let body = compute();
-            *latest = Some(Computed {
-                began,
+            *latest = Some(ComputedResponse {
+                began_at: began,
                 body: body.clone(),
             });
             body

@@ -4,7 +4,7 @@
 use axum::extract::{Extension, State};
 use etcd_api::Message;
 use etcd_api::requests::service::{StartCluster, StopCluster};
-use etcd_backup::catalog::utc;
+use etcd_backup::catalog::format_utc;
 
 use super::commands::submit_or_dry_run;
 use super::refusal::Answer;
@@ -21,7 +21,7 @@ async fn stop(
     State(state): State<ApiState>,
     Extension(actor): Extension<Actor>,
 ) -> Answer {
-    let expiries = expiries(&state);
+    let expiries = describe_expiries(&state);
     let accepted =
         submit_or_dry_run(&state, actor, Command::StopCluster { force }, dry_run).await?;
     respond(accepted, expiries, dry_run)
@@ -47,7 +47,7 @@ fn respond(accepted: Accepted, notes: Vec<String>, is_dry_run: bool) -> Answer {
 /// Returns a sentence with the expiry date of each kind of certificate that is not renewed while
 /// the cluster is stopped. Member certificates that the scheduler issues are omitted, since a
 /// member gets a new one at each start.
-fn expiries(state: &ApiState) -> Vec<String> {
+fn describe_expiries(state: &ApiState) -> Vec<String> {
     let published = state.published();
     let has_tls = published.target.tls.has_certificates();
     let mut expiries = Vec::new();
@@ -62,9 +62,7 @@ fn expiries(state: &ApiState) -> Vec<String> {
     if has_tls {
         expiries.push((
             "The CA",
-            state
-                .certificates
-                .expires_at_ms(published.state.authority()),
+            state.certificates.expires_at_ms(published.state.ca_state()),
         ));
     }
     expiries.push((
@@ -72,7 +70,7 @@ fn expiries(state: &ApiState) -> Vec<String> {
         state.tls.as_ref().and_then(|tls| tls.expires_at_ms()),
     ));
     let describe = |(subject, at_ms): (&str, Option<u64>)| {
-        Some(format!("{subject} expires at {}.", utc(at_ms?)))
+        Some(format!("{subject} expires at {}.", format_utc(at_ms?)))
     };
     expiries.into_iter().filter_map(describe).collect()
 }

@@ -75,8 +75,8 @@ pub(crate) async fn take(
     }
     let begun = begin_any(
         &published,
-        &state.members,
-        &state.readers,
+        &state.etcd_client,
+        &state.database_readers,
         Donors::Healthy,
         Initiator::Scheduler,
     )
@@ -127,7 +127,7 @@ fn answer_with(
         (HeaderName::from_static(VERSION_HEADER), begun.version),
     ];
     let pieces = pieces(begun.stream, begun.first, source.pod, held);
-    let pieces = download::at_most(begun.length, pieces);
+    let pieces = download::fail_beyond_length(begun.length, pieces);
     (headers, Body::from_stream(held_back(pieces, SENT_AT_ONCE))).into_response()
 }
 

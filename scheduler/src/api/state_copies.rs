@@ -27,7 +27,10 @@ use crate::state::published::Published;
 use crate::telemetry::events::NewEvent;
 
 pub(crate) fn routes() -> Routes {
-    Routes::new().add(restore).add(ignore).add(confirm_kept)
+    Routes::new()
+        .add(restore)
+        .add(ignore)
+        .add(confirm_credentials_copied)
 }
 
 impl From<StateCopyError> for Refused {
@@ -48,16 +51,16 @@ pub(crate) struct StateControllers {
     pub(crate) copies: Arc<StateCopies>,
 }
 
-type Controllers = Option<Extension<StateControllers>>;
+type OptionalControllers = Option<Extension<StateControllers>>;
 
-fn copies(controllers: &Controllers) -> Result<&StateCopies, StateCopyError> {
+fn copies(controllers: &OptionalControllers) -> Result<&StateCopies, StateCopyError> {
     Ok(&controllers
         .as_ref()
         .ok_or(StateCopyError::NotConfigured)?
         .copies)
 }
 
-async fn announce(
+async fn log_and_record_request(
     state: &ApiState,
     actor: Actor,
     request: String,
@@ -71,18 +74,18 @@ async fn announce(
         })
     };
     state.events.add(vec![event], clock::now());
-    Ok(jobs::record(state, actor, request, response).await)
+    Ok(jobs::record_completed(state, actor, request, response).await)
 }
 
 async fn restore(
     Authorized(request): Authorized<RestoreState>,
     State(state): State<ApiState>,
-    controllers: Controllers,
+    controllers: OptionalControllers,
     Extension(actor): Extension<Actor>,
 ) -> Answer {
     let is_dry_run = request.dry_run;
     let (copies, published) = (copies(&controllers)?, state.published());
-    copies.validate_waiting()?;
+    copies.validate_awaiting_decision()?;
     let (copy, mut warnings) = copies.find(request.id.as_deref()).await?;
     let permit = Box::pin(validate(
         &state,
@@ -99,7 +102,7 @@ async fn restore(
         saved_at_ms: copy.id.number,
         masters: masters.map(|master| hide_url_passwords(master)).collect(),
         has_cas: !copy.state.cas.is_empty() && state.certificates.are_own(),
-        changes: describe(permit.changes()),
+        changes: describe_changes(permit.changes()),
         warnings,
     };
     if !is_dry_run {
@@ -111,12 +114,12 @@ async fn restore(
         };
         Box::pin(copies.restore(&copy, set_options)).await?;
         let request = format!("restore the CAs and options of copy {}", copy.id);
-        return announce(&state, actor, request, answer::ok(&report)).await;
+        return log_and_record_request(&state, actor, request, answer::ok(&report)).await;
     }
     Ok(answer::result(&report, is_dry_run))
 }
 
-fn describe(changes: &[Change]) -> Vec<String> {
+fn describe_changes(changes: &[Change]) -> Vec<String> {
     changes
         .iter()
         .map(|change| format!("{}: {} -> {}", change.option, change.from, change.to))
@@ -144,8 +147,8 @@ async fn validate(
     };
 
     let mut proposal = proposal_keeping(|_| false)?;
-    if state.started.marathon.app.is_some() {
-        for change in describe(&proposal.changes(Some(&current))) {
+    if state.start_options.marathon.app.is_some() {
+        for change in describe_changes(&proposal.changes(Some(&current))) {
             warnings.push(format!(
                 "DC/OS keeps the options, so set this first with `update start`: {change}"
             ));
@@ -155,7 +158,7 @@ async fn validate(
     let mut decision = validate_proposal(proposal).await;
     if let Err(refusals) = &decision
         && let Some((_, why)) = refusals.0.iter().find(|(rule, _)| *rule == Rule::Etcd)
-        && state.started.marathon.app.is_none()
+        && state.start_options.marathon.app.is_none()
     {
         warnings.push(format!(
             "This scheduler keeps its etcd, since that of the copy cannot be used: {why}"
@@ -180,11 +183,11 @@ async fn validate(
 async fn ignore(
     Authorized(IgnoreStateCopy { dry_run }): Authorized<IgnoreStateCopy>,
     State(state): State<ApiState>,
-    controllers: Controllers,
+    controllers: OptionalControllers,
     Extension(actor): Extension<Actor>,
 ) -> Answer {
     if dry_run {
-        copies(&controllers)?.validate_waiting()?;
+        copies(&controllers)?.validate_awaiting_decision()?;
         return Ok(answer::would(
             "The scheduler would continue with new CAs, which lock out all clients of the earlier installation.",
         ));
@@ -195,13 +198,13 @@ async fn ignore(
             .to_owned(),
     });
     let request = "start without a copy of the state".to_owned();
-    announce(&state, actor, request, response).await
+    log_and_record_request(&state, actor, request, response).await
 }
 
-async fn confirm_kept(
+async fn confirm_credentials_copied(
     Authorized(ConfirmCredentialsKept { dry_run }): Authorized<ConfirmCredentialsKept>,
     State(state): State<ApiState>,
-    controllers: Controllers,
+    controllers: OptionalControllers,
     Extension(actor): Extension<Actor>,
 ) -> Answer {
     if dry_run {
@@ -212,11 +215,11 @@ async fn confirm_kept(
     if let Some(Extension(StateControllers { secrets, .. })) = controllers {
         let watcher = secrets.clone();
         from_store(&state, move |_| watcher.read_files()).await?;
-        secrets.mark_kept().await;
+        secrets.mark_safe_copy_current().await;
     }
     let response = answer::ok(&Message {
         message: "`doctor` says when a credential file changes again.".to_owned(),
     });
     let request = "count the kept copy of the credential files as current".to_owned();
-    announce(&state, actor, request, response).await
+    log_and_record_request(&state, actor, request, response).await
 }

@@ -44,7 +44,7 @@ pub(crate) fn whole(state: &ApiState) -> ServiceStatus {
     for (index, pod) in published.pods().into_iter().zip(&mut status.pods) {
         pod.slow_write_ms = state.history.slow_write_ms(index);
     }
-    if let Some(snapshot) = published.state.snapshot()
+    if let Some(snapshot) = published.state.pre_upgrade_snapshot()
         && state.backups.facts().lacks_archive(&snapshot.path)
     {
         status.update_snapshot = None;
@@ -82,14 +82,14 @@ pub(super) fn service_status(
             .iter()
             .map(|plan| plan_summary(published, plan))
             .collect(),
-        update_snapshot: published.state.snapshot().map(snapshot_file),
+        update_snapshot: published.state.pre_upgrade_snapshot().map(snapshot_file),
         newest_backup_at_ms: None,
         recovery_point_ms: None,
         standbys: Vec::new(),
         tolerated_failures: published.status.health.tolerated_failures,
         unmanaged_members: published
             .state
-            .unmanaged()
+            .unmanaged_members()
             .iter()
             .map(|member| UnmanagedMember {
                 member_id: member.member_id.to_string(),
@@ -145,8 +145,8 @@ fn cluster_status(cluster: &Cluster) -> ClusterStatus {
         state,
         cluster_id: cluster.reported_id().map(|id| id.to_string()),
         since_ms: cluster.since().map(|since| since.0),
-        why: cluster.why_stopping().map(str::to_owned),
-        stopped: cluster.stopped().map(|stop| Stopped {
+        why: cluster.stop_reason().map(str::to_owned),
+        stopped: cluster.shutdown_if_stopped().map(|stop| Stopped {
             since_ms: stop.since.0,
             by: stop.by.clone(),
         }),
@@ -264,9 +264,9 @@ fn member_health(
 /// Whether a member serves clients, if that is known.
 pub(crate) fn serves(known: &Serving) -> Option<bool> {
     match known {
-        Serving::Seen(_) => Some(true),
+        Serving::Observed(_) => Some(true),
         Serving::NotServing(_) => Some(false),
-        Serving::NotKnown(_) => None,
+        Serving::Unknown(_) => None,
     }
 }
 
@@ -298,7 +298,7 @@ pub(crate) fn plan_summary(published: &Published, plan: &PlanView) -> PlanSummar
         status: plan.outcome().as_str().to_owned(),
         complete_steps,
         total_steps,
-        complete_rounds: super::progress::complete_tls_rounds(published).filter(|_| {
+        complete_rounds: super::progress::completed_tls_rounds(published).filter(|_| {
             plan.name == PlanName::SwitchTls.as_str()
                 && complete_steps < total_steps
                 && waits.is_none_or(|reason| reason.condition_code() != Code::NotStarted)

@@ -40,7 +40,7 @@ async fn create(
     State(state): State<ApiState>,
     body: Body,
 ) -> Answer {
-    state.require_members()?;
+    state.require_not_stopped()?;
     let body = axum::body::to_bytes(body, BODY_LIMIT_BYTES).await.ok();
     let nodes = body.and_then(|body| serde_json::from_slice::<Vec<V2Node>>(&body).ok());
     let nodes = nodes
@@ -48,9 +48,9 @@ async fn create(
     let members = snapshots::watchable(&state.published());
     let write = async {
         let url = &members.first().ok_or(WriteError::NoMember)?.url;
-        let member = state.members.connect(url).await?;
+        let member = state.etcd_client.connect(url).await?;
         match prefix {
-            Some(prefix) => write_v3(&member, &prefix, nodes).await,
+            Some(prefix) => write_as_v3_keys(&member, &prefix, nodes).await,
             None => Ok(member.create_v2_keys(&nodes).await?),
         }
     };
@@ -63,7 +63,7 @@ async fn create(
     })
 }
 
-async fn write_v3(
+async fn write_as_v3_keys(
     member: &Connection,
     prefix: &str,
     nodes: Vec<V2Node>,
@@ -87,7 +87,7 @@ async fn write_v3(
         });
     }
     member
-        .write_unchanged(&writes)
+        .write_if_unchanged(&writes)
         .await?
         .map_err(|remark| WriteError::Refused(remark.to_string()))
 }

@@ -4,7 +4,7 @@ use axum::extract::State;
 use etcd_api::requests::agents::ListVolumes;
 use etcd_api::volumes::{CopyCustody, ServiceVolume, VolumeCopy, VolumeOwner};
 use etcd_planner::model::state::{Custody, Owner, Successor};
-use etcd_planner::status::volumes::{Row, ShownCopy};
+use etcd_planner::status::volumes::{CopyRow, Row};
 
 use super::refusal::Answer;
 use super::{ApiState, Authorized, answer};
@@ -54,7 +54,7 @@ fn describe(row: &Row) -> ServiceVolume {
     }
 }
 
-fn describe_copy(copy: &ShownCopy) -> VolumeCopy {
+fn describe_copy(copy: &CopyRow) -> VolumeCopy {
     let (custody, backup) = match &copy.custody {
         None => (CopyCustody::InUse, None),
         Some(Custody::Unsaved) => (CopyCustody::Unsaved, None),

@@ -22,7 +22,7 @@ pub(crate) struct ControllerFindings {
     pub(crate) manual_rollback: Option<ManualRollback>,
     /// The options whose credential files have changed since the operator last made a safe copy of
     /// them.
-    pub(crate) changed_since_kept: Vec<String>,
+    pub(crate) changed_since_safe_copy: Vec<String>,
     /// Why the current CAs and options could not be copied to the backup store, or `None` if no
     /// attempt has failed.
     pub(crate) state_copy_failure: Option<String>,

@@ -31,7 +31,7 @@ pub(crate) struct StateFileWatcher {
     /// An open handle of the file with the CA encryption key, from which the key can be rescued. By
     /// default that file is deleted together with the state, and the stored CAs are useless without
     /// the key.
-    key: Mutex<Option<File>>,
+    key_file: Mutex<Option<File>>,
 }
 
 impl StateFileWatcher {
@@ -51,7 +51,7 @@ impl StateFileWatcher {
             findings,
             store,
             key_path,
-            key: Mutex::default(),
+            key_file: Mutex::default(),
         }
     }
 
@@ -71,7 +71,7 @@ impl StateFileWatcher {
     pub(crate) fn check(&self) {
         // An uninstall on DC/OS deletes the state file on purpose, which is not a fault.
         let is_uninstalling = self.published.borrow().state.uninstall().is_some();
-        let mut fault = self.fault();
+        let mut fault = self.deleted_state_fault();
         if is_uninstalling {
             fault = None;
         }
@@ -83,7 +83,7 @@ impl StateFileWatcher {
         });
     }
 
-    fn fault(&self) -> Option<DeletedState> {
+    fn deleted_state_fault(&self) -> Option<DeletedState> {
         if self.store.zookeeper().is_some() {
             return None;
         }
@@ -108,7 +108,7 @@ impl StateFileWatcher {
     /// Keeps the current file of the CA encryption key open. Returns the descriptor of the open
     /// file if the file has been deleted.
     fn deleted_key_descriptor(&self) -> Option<RawFd> {
-        let mut key = self.key.lock();
+        let mut key = self.key_file.lock();
         match File::open(&self.key_path) {
             Ok(file) => {
                 *key = Some(file);
@@ -158,11 +158,11 @@ mod tests {
             Arc::clone(&store),
             &samples::options_in(&directory),
         );
-        assert_eq!(watcher.fault(), None);
+        assert_eq!(watcher.deleted_state_fault(), None);
 
         fs::remove_dir_all(&directory).unwrap();
         store.save(&samples::healthy_model().state, 0).unwrap();
-        let command = watcher.fault().unwrap().rescue_command;
+        let command = watcher.deleted_state_fault().unwrap().rescue_command;
         // Replaces `kill` with a no-op, because the command would otherwise stop and kill the test
         // process.
         let copied = Command::new("sh")
@@ -171,7 +171,7 @@ mod tests {
         assert!(copied.unwrap().success());
 
         assert!(
-            watcher.fault().is_some(),
+            watcher.deleted_state_fault().is_some(),
             "later writes would miss the copy"
         );
         assert_eq!(fs::read(directory.join(KEY_FILE)).unwrap(), b"secret");

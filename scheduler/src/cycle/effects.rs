@@ -23,7 +23,7 @@ use crate::adapters::members::breaker::Initiator;
 use crate::adapters::members::client::{Client, Connection};
 use crate::adapters::members::maintenance::SnapshotConsumer;
 use crate::adapters::members::reading::Readers;
-use crate::adapters::members::{maintenance, snapshots, trials, used_bytes};
+use crate::adapters::members::{maintenance, max_db_size_in_use, snapshots, trials};
 use crate::adapters::mesos::translate::operations::{self, Feedback};
 use crate::adapters::mesos::translate::reservations::Reserver;
 use crate::adapters::mesos::translate::tasks::{self, LaunchFrame};
@@ -358,7 +358,7 @@ fn operations_on(
                 format!("{}{}", source.base_url, verification.from),
                 programs.etcd(),
                 [task, executor].map(|amounts| Reserver::unreserved(role, amounts)),
-                &source.fetch(programs)?,
+                &source.fetch_spec(programs)?,
             )?;
             Ok(vec![v1::offer::Operation::launch(vec![task])])
         }
@@ -377,11 +377,11 @@ fn operation_messages(
         // Mesos tells of a launch by the task's statuses, and takes no name
         // for it.
         OfferOperation::Launch(order) => {
-            let mut fetch = source.fetch(&order.programs)?;
+            let mut fetch = source.fetch_spec(&order.programs)?;
             let mut order = order.clone();
             let is_restore =
                 order.spec.restore_from.is_some() || order.spec.reseed_from.is_some();
-            let prelude = source.artifacts.reusable.prepare(
+            let prelude = source.artifacts.reusable.launch_command_prefix(
                 &order.placement.reservation_id,
                 &mut fetch,
                 &mut order.spec.etcd,
@@ -421,7 +421,7 @@ pub(crate) struct EtcdAccess {
 
 impl EtcdAccess {
     fn compaction_limit(&self) -> Duration {
-        maintenance::compaction_limit(used_bytes(&self.published.borrow()))
+        maintenance::compaction_limit(max_db_size_in_use(&self.published.borrow()))
     }
 }
 

@@ -520,7 +520,7 @@ impl CycleRuntime for EventLoop {
         self.wiring
             .offer_history
             .note(&decision.judged, clock::now());
-        self.last_pass = SchedulerFacts::after(decision);
+        self.last_pass = SchedulerFacts::from_decision(decision);
         Ok(())
     }
 

@@ -22,7 +22,7 @@ use crate::web_ui;
 
 /// Authenticates and authorizes a request. This middleware runs before every route, including
 /// unknown ones, and passes the caller's identity and scope to the handlers as request extensions.
-pub(crate) async fn check(
+pub(crate) async fn authorize_request(
     State(access): State<Arc<Access>>,
     mut request: Request,
     next: Next,
@@ -76,14 +76,16 @@ pub(crate) async fn check(
             request.extensions_mut().insert(scope);
             let response = next.run(request).await;
             match revocable_token {
-                Some(token) if is_event_stream(&response) => {
-                    end_with(response, wait_until_revoked(access, required_scope, token))
-                }
+                Some(token) if is_event_stream(&response) => end_stream_when(
+                    response,
+                    wait_until_revoked(access, required_scope, token),
+                ),
                 _ => response,
             }
         }
         Err(refusal) if is_web_ui => {
-            let location = web_ui::Location::of(request.method(), request.uri());
+            let location =
+                web_ui::Location::from_request(request.method(), request.uri());
             web_ui::error_page_at(&location, &refusal.to_string(), refuse(refusal, &path))
         }
         Err(refusal) => refuse(refusal, &path),
@@ -97,7 +99,7 @@ fn is_event_stream(response: &Response) -> bool {
         .is_some_and(|kind| kind == "text/event-stream")
 }
 
-fn end_with(
+fn end_stream_when(
     response: Response,
     end: impl Future<Output = ()> + Send + 'static,
 ) -> Response {
@@ -113,10 +115,12 @@ async fn wait_until_revoked(access: Arc<Access>, required_scope: Scope, token: S
 
 fn refuse(refusal: Refusal, path: &str) -> Response {
     match refusal {
-        Refusal::NoToken => challenge(refusal, "Bearer realm=\"etcd-scheduler\""),
+        Refusal::NoToken => {
+            with_www_authenticate(refusal, "Bearer realm=\"etcd-scheduler\"")
+        }
         Refusal::WrongToken => {
             tracing::warn!(path, "refused an API request with an unknown token");
-            challenge(
+            with_www_authenticate(
                 refusal,
                 "Bearer realm=\"etcd-scheduler\", error=\"invalid_token\"",
             )
@@ -177,7 +181,7 @@ fn is_browser_command(required_scope: Scope, headers: &HeaderMap) -> bool {
 
 /// Adds the `WWW-Authenticate` header to a refusal. RFC 9110 requires a 401 response to state which
 /// kind of credentials is needed.
-fn challenge(refusal: Refusal, challenge: &'static str) -> Response {
+fn with_www_authenticate(refusal: Refusal, challenge: &'static str) -> Response {
     let challenge = HeaderValue::from_static(challenge);
     let header = (header::WWW_AUTHENTICATE, challenge);
     answer::with_headers(refusal.into_response(), [header])
@@ -204,7 +208,10 @@ mod tests {
             async || Sse::new(futures_util::stream::pending::<Result<Event, !>>());
         let router = axum::Router::new()
             .route("/v1/events", axum::routing::get(endless))
-            .layer(axum::middleware::from_fn_with_state(access, check));
+            .layer(axum::middleware::from_fn_with_state(
+                access,
+                authorize_request,
+            ));
         let request =
             Request::get("/v1/events").header("authorization", "Bearer 0123456789abcdef");
         let response = router
@@ -251,7 +258,7 @@ mod tests {
             .fallback(async || "ok")
             .layer(axum::middleware::from_fn_with_state(
                 Arc::new(access),
-                check,
+                authorize_request,
             ))
             .layer(axum::middleware::from_fn(count));
         tokio::spawn(async move { axum::serve(listener, router).await });

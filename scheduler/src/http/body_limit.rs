@@ -20,7 +20,7 @@ use crate::api::refusal::Refusal;
 
 /// The timeout for reading a request body. It is shorter than the timeout for the response, so that
 /// a slow client is not reported as a slow scheduler.
-const TIMEOUT: Duration = ANSWER_WITHIN.saturating_sub(Duration::from_secs(2));
+const BODY_READ_TIMEOUT: Duration = ANSWER_WITHIN.saturating_sub(Duration::from_secs(2));
 
 /// Whether the request uploads a database. Such a body is streamed, so the limits do not apply to
 /// it.
@@ -30,7 +30,7 @@ pub(super) fn is_upload(request: &Request) -> bool {
         || request.method() == Method::POST && path.starts_with(ARTIFACT_PATH)
 }
 
-pub(super) async fn enforce(
+pub(super) async fn enforce_body_limits(
     mut request: Request,
     next: Next,
 ) -> Result<Response, Refusal> {
@@ -40,17 +40,17 @@ pub(super) async fn enforce(
             _ => BODY_LIMIT_BYTES,
         };
         let body = tokio::time::timeout(
-            TIMEOUT,
-            read(std::mem::take(request.body_mut()), limit),
+            BODY_READ_TIMEOUT,
+            read_up_to(std::mem::take(request.body_mut()), limit),
         );
         *request.body_mut() = body
             .await
-            .map_err(|_| Refusal::SlowBody(TIMEOUT.as_secs()))??;
+            .map_err(|_| Refusal::SlowBody(BODY_READ_TIMEOUT.as_secs()))??;
     }
     Ok(next.run(request).await)
 }
 
-async fn read(body: Body, limit: usize) -> Result<Body, Refusal> {
+async fn read_up_to(body: Body, limit: usize) -> Result<Body, Refusal> {
     let (mut chunks, mut bytes) = (body.into_data_stream(), Vec::new());
     while let Some(chunk) = chunks.next().await {
         bytes.extend_from_slice(

@@ -60,14 +60,14 @@ fn guarded(routes: Routes, state: ApiState) -> Router {
         .fallback(async |uri: Uri| Refusal::NoSuchPath(uri.path().to_owned()))
         .method_not_allowed_fallback(async || Refusal::NoSuchMethod)
         .layer(middleware::from_fn(normalize::bad_request_as_json))
-        .layer(middleware::from_fn(body_limit::enforce))
+        .layer(middleware::from_fn(body_limit::enforce_body_limits))
         .layer(middleware::from_fn_with_state(
             Arc::clone(&state.store),
             standby::require_active_scheduler,
         ))
         .layer(middleware::from_fn_with_state(
             Arc::clone(&state.access),
-            access_check::check,
+            access_check::authorize_request,
         ))
         .layer(middleware::from_fn_with_state(
             Arc::clone(&state.metrics),

@@ -42,7 +42,7 @@ fn without_trailing_slash(uri: &Uri) -> Option<Uri> {
 /// Converts the plain-text 400 responses of axum's extractors into the API's JSON error. The web UI
 /// and the routes that document a plain-text error, as in the DC/OS SDK, are left alone.
 pub(super) async fn bad_request_as_json(request: Request, next: Next) -> Response {
-    let method = Method::of_request(request.method().as_str());
+    let method = Method::from_http_method(request.method().as_str());
     let route = request.extensions().get::<MatchedPath>().cloned();
     let response = next.run(request).await;
     let content_type = response.headers().get(header::CONTENT_TYPE);

@@ -28,7 +28,7 @@ pub(crate) enum LockState {
     /// No active scheduler is known, and this one is waiting for the lock.
     Pending,
     /// ZooKeeper is reachable, but rejects the standby's credentials.
-    Refused,
+    CredentialsRejected,
     /// No scheduler is active, and this standby does not take over for the given reason.
     Declined(&'static str),
     /// The state of the lock is unknown because of the given ZooKeeper error.
@@ -41,7 +41,9 @@ impl IntoResponse for LockState {
     fn into_response(self) -> Response {
         let detail = match self {
             LockState::HeldBy(active) => format!("The active one is {active}"),
-            LockState::Refused => format!("It cannot take over: {ZOOKEEPER_REFUSES}"),
+            LockState::CredentialsRejected => {
+                format!("It cannot take over: {ZOOKEEPER_REFUSES}")
+            }
             LockState::Declined(why) => format!("It cannot take over: {why}"),
             LockState::Pending => "It is waiting for the lock in ZooKeeper".to_owned(),
             LockState::Unknown(error) => format!(
@@ -56,7 +58,7 @@ impl IntoResponse for LockState {
     }
 }
 
-type Lock = State<watch::Receiver<LockState>>;
+type LockStateExtractor = State<watch::Receiver<LockState>>;
 
 pub(crate) fn router(access: Arc<Access>, lock: watch::Receiver<LockState>) -> Router {
     let metrics = async || ([(header::CONTENT_TYPE, OPENMETRICS)], standby_page());
@@ -64,9 +66,12 @@ pub(crate) fn router(access: Arc<Access>, lock: watch::Receiver<LockState>) -> R
         .route("/v1/livez", get(livez))
         .route("/v1/dcos-status", get(async || DcosStatus::Initializing))
         .route("/v1/metrics/prometheus", get(metrics))
-        .route("/v1/metrics/targets", get(targets))
-        .fallback(async |lock: Lock| lock.borrow().clone())
-        .layer(middleware::from_fn_with_state(access, access_check::check))
+        .route("/v1/metrics/targets", get(scrape_targets))
+        .fallback(async |lock: LockStateExtractor| lock.borrow().clone())
+        .layer(middleware::from_fn_with_state(
+            access,
+            access_check::authorize_request,
+        ))
         // This route is added after the access check, because a browser has no token to send for
         // it.
         .route("/", get(async || LockState::Pending))
@@ -92,7 +97,9 @@ async fn livez(Query(query): Query<LivenessQuery>) -> Result<&'static str, LockS
 /// Serves an empty list of Prometheus scrape targets if another scheduler is active, because that
 /// scheduler lists them. Otherwise responds with an error, so that Prometheus keeps its current
 /// targets.
-async fn targets(lock: Lock) -> Result<Json<[ScrapeTarget; 0]>, LockState> {
+async fn scrape_targets(
+    lock: LockStateExtractor,
+) -> Result<Json<[ScrapeTarget; 0]>, LockState> {
     match lock.borrow().clone() {
         LockState::HeldBy(_) => Ok(Json([])),
         state => Err(state),

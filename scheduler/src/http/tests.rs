@@ -139,9 +139,9 @@ impl Service {
             state: ApiState {
                 published: receiver,
                 commands,
-                facts: FactSender::without_loop(),
-                members: Default::default(),
-                readers: Default::default(),
+                fact_sender: FactSender::without_loop(),
+                etcd_client: Default::default(),
+                database_readers: Default::default(),
                 secrets: Default::default(),
                 findings: Default::default(),
                 crashed_tasks: watch::channel(Default::default()).1,
@@ -171,7 +171,7 @@ impl Service {
                 snapshots: Arc::default(),
                 status: Default::default(),
                 compute_status: etcd_planner::status::status,
-                started: Arc::new(StartOptions {
+                start_options: Arc::new(StartOptions {
                     options: samples::options(),
                     given: GivenOptions::default(),
                     marathon: Default::default(),

@@ -9,7 +9,7 @@ use super::target;
 
 /// The option that allows a change to reduce the number of members. It applies only to the change
 /// that sets it, and is not stored.
-pub(crate) const SCALE_IN_PERMISSION: &str = "service.allow_scale_in";
+pub(crate) const ALLOW_SCALE_IN_OPTION: &str = "service.allow_scale_in";
 
 /// The options that decide who signs certificates.
 pub(super) const SIGNER_OPTIONS: [&str; 3] = [
@@ -31,7 +31,7 @@ pub(crate) struct Configuration {
     /// The options that an operator has set. The next change is merged into them.
     pub(crate) given: GivenOptions,
     /// The binaries that the members run once all upgrade steps are complete.
-    pub(crate) programs: Programs,
+    pub(crate) final_binaries: Programs,
     /// The intermediate etcd releases that the members are upgraded to before they get `programs`.
     pub(crate) etcd_steps: Vec<Programs>,
     /// How the etcd release was selected. `None` if a release before 2.1.0 stored the options.
@@ -65,8 +65,8 @@ impl Configuration {
         options.service.allow_scale_in = false;
         Configuration {
             options,
-            given: given.only(|row| row.name != SCALE_IN_PERMISSION),
-            programs,
+            given: given.only(|row| row.name != ALLOW_SCALE_IN_OPTION),
+            final_binaries: programs,
             etcd_steps: Vec::new(),
             etcd_choice: Some(EtcdChoice::ByOptions),
         }
@@ -75,7 +75,8 @@ impl Configuration {
     /// Builds the target for this configuration. The gate fills in the target's
     /// `missing_protections` afterwards.
     pub(super) fn target(&self) -> Target {
-        target::target(&self.options, self.programs.clone()).through(&self.etcd_steps)
+        target::target(&self.options, self.final_binaries.clone())
+            .with_intermediate_steps(&self.etcd_steps)
     }
 
     /// Returns this configuration with the options of the scheduler process taken from
@@ -84,7 +85,7 @@ impl Configuration {
     /// The options that select the binaries and the certificate signer are kept, because the
     /// members depend on them. The service account is among the signer's options, but the login to
     /// Mesos does not read it from this configuration.
-    pub(crate) fn in_process_of(&self, start_options: &Options) -> Self {
+    pub(crate) fn with_process_options_of(&self, start_options: &Options) -> Self {
         let is_process_option = |row: &OptionRow| {
             row.change.only_at_start
                 && row.change.class == ChangeClass::Scheduler

@@ -6,13 +6,13 @@ use etcd_planner::PersistedState;
 use etcd_planner::model::programs::{EtcdVersion, Programs};
 use etcd_planner::model::versions::{self, VersionRefusal};
 
-use super::{Configuration, EtcdChoice, Facts, Platform, Proposal};
+use super::{Configuration, EtcdChoice, Platform, Proposal, ValidationContext};
 
 /// The binary that restores backups.
 const RESTORE_TOOL: &str = "etcdutl";
 
 /// The message for an etcd release that lacks `etcdutl`, and so could not restore any backup.
-pub(crate) const NO_RESTORE_TOOL: &str = "from etcd 3.6 on, only the etcdutl binary restores backups. \
+pub(crate) const NO_RESTORE_TOOL_MESSAGE: &str = "from etcd 3.6 on, only the etcdutl binary restores backups. \
                                           Add it to scheduler.etcd_dir, and restart the scheduler";
 
 /// The executor and etcd binaries that a proposal selects.
@@ -28,7 +28,7 @@ pub(crate) struct Binaries {
     pub(crate) version_mismatch: Option<String>,
     /// The refusal if the proposed etcd is not available or cannot be read. In that case,
     /// `programs` describes another etcd.
-    pub(crate) unreadable: Option<Refusal>,
+    pub(crate) unavailable_refusal: Option<Refusal>,
 }
 
 impl From<Programs> for Binaries {
@@ -38,7 +38,7 @@ impl From<Programs> for Binaries {
             etcd_steps: Vec::new(),
             etcd_choice: EtcdChoice::ByOptions,
             version_mismatch: None,
-            unreadable: None,
+            unavailable_refusal: None,
         }
     }
 }
@@ -50,7 +50,7 @@ impl Binaries {
         Binaries {
             etcd_steps: current.etcd_steps.clone(),
             etcd_choice: current.etcd_choice.clone().unwrap_or_default(),
-            ..current.programs.clone().into()
+            ..current.final_binaries.clone().into()
         }
     }
 
@@ -63,18 +63,20 @@ impl Binaries {
 pub(super) fn validate(
     current: Option<&Configuration>,
     proposal: &Proposal,
-    context: &Facts<'_>,
+    context: &ValidationContext<'_>,
 ) -> Vec<Refusal> {
     let (binaries, options) = (&context.findings.binaries, &proposal.requested);
     if let Some(refusal) = proposal
         .ineffective_etcd_option
         .as_ref()
-        .or(binaries.unreadable.as_ref())
+        .or(binaries.unavailable_refusal.as_ref())
     {
         return vec![refusal.clone()];
     }
-    let (proposed, stored) =
-        (&binaries.programs, current.map(|current| &current.programs));
+    let (proposed, stored) = (
+        &binaries.programs,
+        current.map(|current| &current.final_binaries),
+    );
     let mut reasons = Vec::from_iter(binaries.version_mismatch.clone());
     if stored.is_some_and(|stored| stored.executor != proposed.executor)
         && is_restoring_with_executor(context.state)
@@ -90,7 +92,7 @@ pub(super) fn validate(
         for programs in binaries.all() {
             reasons.extend(dangerous_bug(programs, options));
             if lacks_restore_tool(programs) {
-                reasons.push(NO_RESTORE_TOOL.to_owned());
+                reasons.push(NO_RESTORE_TOOL_MESSAGE.to_owned());
             }
         }
     }
@@ -122,7 +124,10 @@ fn is_restoring_with_executor(state: &PersistedState) -> bool {
     state.is_forming_from_restored_index() && members.any(|member| member.started)
 }
 
-fn validate_upgrade_path(options: &Options, context: &Facts<'_>) -> Result<(), String> {
+fn validate_upgrade_path(
+    options: &Options,
+    context: &ValidationContext<'_>,
+) -> Result<(), String> {
     let configs = context.state.launch_configs_in_use();
     let mut running: Vec<EtcdVersion> = configs
         .filter_map(|config| config.program.version)
@@ -256,7 +261,7 @@ mod tests {
         }
     }
 
-    fn served(version: Option<&str>) -> Binaries {
+    fn served_binaries(version: Option<&str>) -> Binaries {
         Binaries::from(programs(version))
     }
 
@@ -268,10 +273,10 @@ mod tests {
         options: &Options,
     ) -> Vec<Refusal> {
         let empty = PersistedState::new(TargetId(String::new()));
-        let context = Facts {
+        let context = ValidationContext {
             platform: Platform::Mesos,
             state: current.as_ref().map_or(&empty, |(_, state)| state),
-            largest_database: 0,
+            largest_database_bytes: 0,
             findings: &binaries.clone().into(),
         };
         let given = GivenOptions::default();
@@ -300,7 +305,8 @@ mod tests {
             let mut options = samples::options();
             options.node.count = members.try_into().unwrap();
             options.etcd.enable_v2 = v2;
-            let found = refusal_text(&validate_start(&served(version), None, &options));
+            let found =
+                refusal_text(&validate_start(&served_binaries(version), None, &options));
             assert!(found.contains(expected), "{version:?}: {found}");
         }
         check(Some("3.5.30"), 3, true, "taken");
@@ -332,7 +338,7 @@ mod tests {
     fn the_program_that_restores_backups_is_demanded() {
         #[track_caller]
         fn check(version: &str, expected: &str) {
-            let mut served = served(Some(version));
+            let mut served = served_binaries(Some(version));
             served.programs.checksums.remove(RESTORE_TOOL);
             let found = refusal_text(&validate_start(&served, None, &samples::options()));
             assert!(found.contains(expected), "{version}: {found}");
@@ -342,7 +348,7 @@ mod tests {
         check("3.6.14", "Add it to scheduler.etcd_dir");
         // An archive has no per-file checksums, and is assumed to contain all binaries of a
         // release.
-        let mut archive = served(Some("3.6.14"));
+        let mut archive = served_binaries(Some("3.6.14"));
         archive.programs.checksums.clear();
         assert_eq!(
             refusal_text(&validate_start(&archive, None, &samples::options())),
@@ -366,8 +372,11 @@ mod tests {
             }
             let current = programs(Some(current));
             let options = samples::options();
-            let refusals =
-                validate_start(&served(proposed), Some((current, &state)), &options);
+            let refusals = validate_start(
+                &served_binaries(proposed),
+                Some((current, &state)),
+                &options,
+            );
             let found = refusal_text(&refusals);
             assert!(
                 found.contains(expected),

@@ -9,14 +9,14 @@
 use etcd_config::{Change, ChangeClass, Options, Refusal, Value};
 use etcd_planner::model::target::MissingProtection;
 
-use super::{Configuration, Facts, Platform, Proposal};
+use super::{Configuration, Platform, Proposal, ValidationContext};
 
 /// Returns a refusal for each bypass of client certificates that the `proposed` options introduce
 /// on DC/OS.
 pub(super) fn validate(
     current: Option<&Configuration>,
     proposed: &Options,
-    context: &Facts<'_>,
+    context: &ValidationContext<'_>,
 ) -> Vec<Refusal> {
     if context.platform == Platform::Mesos {
         return Vec::new();
@@ -31,7 +31,8 @@ pub(super) fn validate(
         if proposed.etcd.auth_enabled && !current.etcd.auth_enabled {
             option = "etcd.auth_enabled";
         } else {
-            let existing_bypasses = bypasses(current, context.findings.lacked_backup_key);
+            let existing_bypasses =
+                bypasses(current, context.findings.current_lacks_backup_key);
             new_bypasses.retain(|bypass| !existing_bypasses.contains(bypass));
         }
     }
@@ -77,7 +78,7 @@ fn bypasses(options: &Options, lacks_backup_key: bool) -> Vec<MissingProtection>
 /// cluster while any protection is missing.
 pub(super) fn missing_protections(
     proposal: &Proposal,
-    context: &Facts<'_>,
+    context: &ValidationContext<'_>,
 ) -> Vec<MissingProtection> {
     let options = &proposal.requested;
     match context.platform {
@@ -113,10 +114,10 @@ fn omitted_protection(
 /// Returns a change if the proposal explicitly sets TLS or client certificates to `false`, and the
 /// first cluster has been waiting for that consent. The option's value stays the same, but the
 /// consent lets the cluster bootstrap, so it counts as a change.
-pub(super) fn consent(
+pub(super) fn consent_change(
     current: &Configuration,
     proposal: &Proposal,
-    context: &Facts<'_>,
+    context: &ValidationContext<'_>,
 ) -> Option<Change> {
     if context.platform != Platform::Mesos || context.state.has_begun() {
         return None;

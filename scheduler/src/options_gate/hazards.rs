@@ -8,21 +8,22 @@ use etcd_config::{Options, Refusal, Value, extra_flags};
 use etcd_planner::PersistedState;
 use etcd_planner::model::programs::{EtcdVersion, Programs};
 
-use super::{Configuration, Facts};
+use super::{Configuration, ValidationContext};
 
 /// Refuses the hazards that the `proposed` options introduce.
 pub(super) fn validate(
     current: Option<&Configuration>,
     proposed: &Options,
-    context: &Facts<'_>,
+    context: &ValidationContext<'_>,
 ) -> Vec<Refusal> {
-    let proposed_setup = Setup::new(proposed, &context.findings.binaries.programs);
+    let proposed_setup = MemberSetup::new(proposed, &context.findings.binaries.programs);
     if let Some(current) = current {
-        let setups =
-            Setup::new(&current.options, &current.programs).with_members(context.state);
-        let mut refusals = introduced(&setups, proposed_setup);
+        let setups = MemberSetup::new(&current.options, &current.final_binaries)
+            .with_launched_setups(context.state);
+        let mut refusals = introduced_hazards(&setups, proposed_setup);
         for step in &context.findings.binaries.etcd_steps {
-            let mut step_refusals = introduced(&setups, Setup::new(proposed, step));
+            let mut step_refusals =
+                introduced_hazards(&setups, MemberSetup::new(proposed, step));
             step_refusals.retain(|refusal| !refusals.contains(refusal));
             refusals.extend(step_refusals);
         }
@@ -31,7 +32,7 @@ pub(super) fn validate(
     // Harmful flags are checked here only at the first start. For a running service, the
     // `Transition` rule refuses such a flag when it is added.
     let harmful_flags = extra_flags::hazards(&proposed.etcd.extra_flags, &[]);
-    let mut refusals = introduced(&[], proposed_setup);
+    let mut refusals = introduced_hazards(&[], proposed_setup);
     refusals.extend(
         harmful_flags
             .into_iter()
@@ -42,15 +43,15 @@ pub(super) fn validate(
 
 /// The options, extra flags and etcd version with which a member runs.
 #[derive(Clone, Copy)]
-struct Setup<'a> {
+struct MemberSetup<'a> {
     options: &'a Options,
     flags: &'a [String],
     version: Option<EtcdVersion>,
 }
 
-impl<'a> Setup<'a> {
+impl<'a> MemberSetup<'a> {
     fn new(options: &'a Options, programs: &Programs) -> Self {
-        Setup {
+        MemberSetup {
             options,
             flags: &options.etcd.extra_flags,
             version: programs.version,
@@ -59,19 +60,25 @@ impl<'a> Setup<'a> {
 
     /// Returns this setup together with the setups that the members are launched with, which may be
     /// older. A failed update must be able to roll back to those.
-    fn with_members(self, state: &'a PersistedState) -> Vec<Self> {
-        let launched_setups = state.launch_configs_in_use().map(|launch_config| Setup {
-            flags: &launch_config.tuning.extra_flags,
-            version: launch_config.program.version,
-            ..self
-        });
+    fn with_launched_setups(self, state: &'a PersistedState) -> Vec<Self> {
+        let launched_setups =
+            state
+                .launch_configs_in_use()
+                .map(|launch_config| MemberSetup {
+                    flags: &launch_config.tuning.extra_flags,
+                    version: launch_config.program.version,
+                    ..self
+                });
         launched_setups.chain([self]).collect()
     }
 }
 
 /// Refuses each hazard that `proposed` has and that none of the `current` setups has. `current` is
 /// empty for a new installation.
-fn introduced(current: &[Setup<'_>], proposed: Setup<'_>) -> Vec<Refusal> {
+fn introduced_hazards(
+    current: &[MemberSetup<'_>],
+    proposed: MemberSetup<'_>,
+) -> Vec<Refusal> {
     let mut refusals = Vec::new();
     for check in [
         conflicting_flag,
@@ -98,7 +105,7 @@ fn refuse_flags(options: &Options, reason: String) -> Refusal {
 /// Refuses an extra flag for a safety feature that the executor already enables. etcd 3.6 rejects
 /// such a flag together with its feature gate, and 3.7 does not know the flag. Before 3.6, the flag
 /// is only redundant.
-fn conflicting_flag(setup: Setup<'_>) -> Option<Refusal> {
+fn conflicting_flag(setup: MemberSetup<'_>) -> Option<Refusal> {
     let version = setup
         .version
         .filter(|version| version.has_feature_gates())?;
@@ -113,7 +120,7 @@ fn conflicting_flag(setup: Setup<'_>) -> Option<Refusal> {
 /// Refuses a `--cipher-suites` list that has no suite for the members' generated ECDSA keys,
 /// because all TLS 1.2 clients would fail. TLS 1.3 ignores the list, so neither the trial start of
 /// etcd nor the probes would notice.
-fn unusable_cipher_suites(setup: Setup<'_>) -> Option<Refusal> {
+fn unusable_cipher_suites(setup: MemberSetup<'_>) -> Option<Refusal> {
     let etcd = &setup.options.etcd;
     let has_generated_key = etcd.tls_enabled && etcd.tls_certificate.is_none();
     let flags = extra_flags::parse(setup.flags);
@@ -129,7 +136,7 @@ fn unusable_cipher_suites(setup: Setup<'_>) -> Option<Refusal> {
 /// From 3.4.20 and 3.5.5 on, etcd sets up HTTP/2 on its TLS listener, and exits without that suite.
 /// The trial start of etcd would not notice, because it runs without TLS if the members' keys are
 /// generated.
-fn cipher_suites_without_http2(setup: Setup<'_>) -> Option<Refusal> {
+fn cipher_suites_without_http2(setup: MemberSetup<'_>) -> Option<Refusal> {
     let is_older = setup.version.is_some_and(|version| {
         version < EtcdVersion::new(3, 4, 20)
             || (EtcdVersion::new(3, 5, 0)..EtcdVersion::new(3, 5, 5)).contains(&version)
@@ -144,7 +151,7 @@ fn cipher_suites_without_http2(setup: Setup<'_>) -> Option<Refusal> {
     Some(refuse_flags(setup.options, reason.to_owned()))
 }
 
-fn unsafe_authentication(setup: Setup<'_>) -> Option<Refusal> {
+fn unsafe_authentication(setup: MemberSetup<'_>) -> Option<Refusal> {
     if !setup.options.etcd.auth_enabled {
         return None;
     }
@@ -181,14 +188,14 @@ mod tests {
         ] {
             options.etcd.extra_flags = vec![format!("{aes_256}{extra_suite}")];
             programs.version = Some(EtcdVersion::new(3, minor, patch));
-            let proposed = Setup::new(&options, &programs);
-            let refusals = introduced(&[], proposed);
+            let proposed = MemberSetup::new(&options, &programs);
+            let refusals = introduced_hazards(&[], proposed);
             assert_eq!(
                 refusals.len(),
                 usize::from(is_refused),
                 "{extra_suite} 3.{minor}.{patch}"
             );
-            assert_eq!(introduced(&[proposed], proposed), []);
+            assert_eq!(introduced_hazards(&[proposed], proposed), []);
         }
     }
 
@@ -203,15 +210,21 @@ mod tests {
         let mut old = target.launch_config(TlsStage::Off);
         old.program.version = Some(EtcdVersion::new(3, 4, 7));
         let (current, proposed) = (
-            Setup::new(&options, &target.program),
-            Setup::new(&options, &old.program),
+            MemberSetup::new(&options, &target.program),
+            MemberSetup::new(&options, &old.program),
         );
-        assert_eq!(introduced(&current.with_members(&state), proposed).len(), 1);
+        assert_eq!(
+            introduced_hazards(&current.with_launched_setups(&state), proposed).len(),
+            1
+        );
         *state
             .edit_slots()
             .get_mut(SlotName::of(1))
             .unwrap()
             .edit_launch_config() = Some(old);
-        assert_eq!(introduced(&current.with_members(&state), proposed), []);
+        assert_eq!(
+            introduced_hazards(&current.with_launched_setups(&state), proposed),
+            []
+        );
     }
 }

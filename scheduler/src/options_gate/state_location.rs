@@ -6,22 +6,22 @@
 
 use etcd_config::{Options, Refusal, Value, Warning, changes, split_zookeeper_url};
 
-use super::{Facts, Platform};
+use super::{Platform, ValidationContext};
 
-const OPTION: &str = "scheduler.zookeeper";
-const CREDENTIALS: &str = "scheduler.zookeeper_credentials";
+const ZOOKEEPER_OPTION: &str = "scheduler.zookeeper";
+const CREDENTIALS_OPTION: &str = "scheduler.zookeeper_credentials";
 
 /// Refuses a change after which the next scheduler would certainly not find the state, and returns
 /// a warning if it might not.
 pub(super) fn validate(
     current: &Options,
     proposed: &Options,
-    context: &Facts<'_>,
+    context: &ValidationContext<'_>,
 ) -> Result<Option<Warning>, Box<Refusal>> {
     let changes = changes(current, proposed);
     let warn = |message: &str| {
         Ok(Some(Warning {
-            option: OPTION,
+            option: ZOOKEEPER_OPTION,
             message: message.to_owned(),
         }))
     };
@@ -41,17 +41,20 @@ pub(super) fn validate(
     };
     if let Some(change) = changes
         .iter()
-        .find(|change| change.option == CREDENTIALS && change.to == Value::Unset)
+        .find(|change| change.option == CREDENTIALS_OPTION && change.to == Value::Unset)
     {
         return Err(Box::new(Refusal {
-            option: CREDENTIALS,
+            option: CREDENTIALS_OPTION,
             from: Some(change.from.clone()),
             to: change.to.clone(),
             reason: "only these credentials open the service's state, so the next scheduler could not start. Keep them"
                 .to_owned(),
         }));
     }
-    let Some(change) = changes.iter().find(|change| change.option == OPTION) else {
+    let Some(change) = changes
+        .iter()
+        .find(|change| change.option == ZOOKEEPER_OPTION)
+    else {
         return Ok(None);
     };
     let service = current.service.name.as_str();
@@ -68,7 +71,7 @@ pub(super) fn validate(
             "the new servers must have the state at {path}, as members of the same ensemble do. Nothing copies it"
         )),
         _ => Err(Box::new(Refusal {
-            option: OPTION,
+            option: ZOOKEEPER_OPTION,
             from: Some(change.from.clone()),
             to: change.to.clone(),
             reason: format!(
@@ -97,10 +100,10 @@ mod tests {
         } else {
             PersistedState::new(TargetId(String::new()))
         };
-        let context = Facts {
+        let context = ValidationContext {
             platform,
             state: &state,
-            largest_database: 0,
+            largest_database_bytes: 0,
             findings: &Binaries::from(samples::target().program).into(),
         };
         validate(current, proposed, &context)

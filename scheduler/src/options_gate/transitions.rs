@@ -5,7 +5,7 @@ use etcd_planner::PersistedState;
 use etcd_planner::health::alarms::megabytes;
 
 use super::configuration::SIGNER_OPTIONS;
-use super::{Configuration, Facts, Platform, Proposal, ProposalKind};
+use super::{Configuration, Platform, Proposal, ProposalKind, ValidationContext};
 
 /// Refuses each protection, such as TLS, that the proposal switches off without the operator having
 /// set the option explicitly.
@@ -19,7 +19,7 @@ pub(super) fn validate_protections(
 ) -> Vec<Refusal> {
     let switched_off = |options| {
         proposal
-            .named
+            .explicitly_set
             .validate_protections(options, &proposal.requested)
     };
     let mut refusals = switched_off(&current.options);
@@ -58,7 +58,7 @@ fn command_to_switch_off(refusal: &Refusal) -> String {
 pub(super) fn validate(
     current: &Configuration,
     proposal: &Proposal,
-    context: &Facts<'_>,
+    context: &ValidationContext<'_>,
 ) -> Vec<Refusal> {
     // On DC/OS, every change counts as made at a start, because DC/OS restarts the scheduler for
     // every update.

@@ -79,7 +79,7 @@ async fn the_archives_have_the_keys_the_lease_and_the_user() {
         let chunks: Vec<bytes::Bytes> = stream.try_collect().await.unwrap();
         let archive = chunks.concat();
         let mut snapshot = Unpacked::new(&archive[..]);
-        let filter = ReadFilter::of("", None, true);
+        let filter = ReadFilter::for_prefix_or_key("", None, true);
         let database = Database::read(&mut snapshot, &filter, &scratch).unwrap();
 
         let mut keys = Vec::new();
@@ -88,7 +88,7 @@ async fn the_archives_have_the_keys_the_lease_and_the_user() {
             keys.push(String::from_utf8([name, b"=", &value].concat()).unwrap());
             Ok(())
         };
-        database.keys(0, &mut collect).unwrap();
+        database.for_each_key(0, &mut collect).unwrap();
         assert_eq!(keys, expected, "{id}");
         // Every backup has the lease, because it was granted before the backup that was later
         // restored was taken.
@@ -114,11 +114,11 @@ async fn the_segment_continues_the_backup() {
     assert!(segment.is_encrypted && !segment.is_damaged);
 
     let batch = Batch::read(&content.unwrap(), segment.first, segment.last).unwrap();
-    let filter = ReadFilter::of("", None, true);
+    let filter = ReadFilter::for_prefix_or_key("", None, true);
     let mut changes = Vec::new();
     for change in &batch.changes {
         assert!((segment.from_ms..=segment.until_ms).contains(&change.seen_ms));
-        for key in change.of_keys(&filter) {
+        for key in change.key_changes(&filter) {
             let value = key.value.as_deref().unwrap_or("deleted");
             changes.push(format!("{} {} {value}", key.revision, key.key));
         }
@@ -138,15 +138,20 @@ async fn the_segment_continues_the_backup() {
 #[tokio::test]
 async fn the_note_leads_to_the_next_store() {
     let store = release::backup_store();
-    let next = store.forwarding(&manifest(LAST_BACKUP).await).await;
+    let next = store
+        .read_forwarding_url(&manifest(LAST_BACKUP).await)
+        .await;
     assert_eq!(next.as_deref(), Some(NEXT_STORE));
-    assert_eq!(store.forwarding(&manifest(BACKUP).await).await, None);
+    assert_eq!(
+        store.read_forwarding_url(&manifest(BACKUP).await).await,
+        None
+    );
 }
 
 #[tokio::test]
 async fn the_cache_has_the_manifests_of_the_store() {
     let cached = release::read("state/backup-manifests.json");
-    let manifest_cache = Arc::new(ManifestCache::read(&cached));
+    let manifest_cache = Arc::new(ManifestCache::from_json(&cached));
     // The cache returns its content only after a change. Listing the sample store causes a change,
     // because its URL is not the cached one.
     release::backup_store()

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use redb::{Database, ReadableDatabase, ReadableTable};
 use serde_json::Value;
 
-use crate::release_1_7_0::{self as release, RECORDS, State};
+use crate::release_1_7_0::{self as release, RECORDS_TABLE, State};
 
 /// The length of the checksum line that precedes each value in the state file.
 const CHECKSUM_BYTES: usize = 65;
@@ -28,7 +28,11 @@ pub(super) fn files_below(directory: &Path) -> Vec<PathBuf> {
 fn each_entry_of_the_state_file_is_a_sample() {
     let state = State::new();
     let database = Database::open(state.file()).unwrap();
-    let table = database.begin_read().unwrap().open_table(RECORDS).unwrap();
+    let table = database
+        .begin_read()
+        .unwrap()
+        .open_table(RECORDS_TABLE)
+        .unwrap();
     let mut count = 0;
     for entry in table.iter().unwrap() {
         let (key, value) = entry.unwrap();

@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::coverage::files_below;
 use crate::adapters::store::Store;
 use crate::controllers::options::stored::configuration_of;
-use crate::controllers::state_copies::newest_readable;
+use crate::controllers::state_copies::newest_readable_copies;
 use crate::release_2_0_0::{self as release, STATE_FILE_NAMES, assert_no_value_lost};
 use crate::telemetry::persisted_history::PersistedHistory;
 
@@ -84,7 +84,7 @@ async fn the_cas_the_prefix_restore_and_the_events_open() {
     let store = Arc::new(Store::open(directory.path()).unwrap());
     let keys = [release::read("throwaway-ca.key")];
     let cas = sealed::open(&store.encrypted_cas().unwrap()[0], &keys[0]).unwrap();
-    let (copies, all) = newest_readable(&release::backup_store(), &keys, None)
+    let (copies, all) = newest_readable_copies(&release::backup_store(), &keys, None)
         .await
         .unwrap();
     assert_eq!(all.len(), 4);
@@ -107,7 +107,7 @@ async fn the_cas_the_prefix_restore_and_the_events_open() {
 #[tokio::test]
 async fn every_file_of_the_backup_store_is_listed_and_read() {
     let cached = release::read("state/backup-manifests.json");
-    let manifest_cache = Arc::new(ManifestCache::read(&cached));
+    let manifest_cache = Arc::new(ManifestCache::from_json(&cached));
     let store = release::backup_store().knowing(&manifest_cache);
     let listed = store.list_with_problems().await.unwrap();
     let cache: Value =

@@ -17,7 +17,7 @@ use crate::release_1_7_0::{
     RESTORED_CLUSTER, State,
 };
 
-const FRAMEWORK: &str = "2c073a5e-be5e-4df1-b9bd-2d8ac3143e8a";
+const FRAMEWORK_ID: &str = "2c073a5e-be5e-4df1-b9bd-2d8ac3143e8a";
 
 /// Returns the IDs of the sample's first target and of the targets after each of its three updates.
 fn targets() -> [TargetId; 4] {
@@ -31,7 +31,7 @@ fn targets() -> [TargetId; 4] {
 }
 
 fn persisted_state(name: &str) -> PersistedState {
-    let state = State::with(name);
+    let state = State::with_entry(name);
     let stored = state.open().load().unwrap();
     stored.unwrap().state
 }
@@ -46,7 +46,7 @@ fn cluster_id(state: &PersistedState) -> String {
 }
 
 fn prefix_restore(name: &str) -> PartialRestore {
-    let state = State::with(name);
+    let state = State::with_entry(name);
     let store = state.open();
     store.upgrade().unwrap();
     store.partial_restore().unwrap().unwrap()
@@ -66,7 +66,7 @@ fn the_state_file_opens_as_it_is_and_takes_the_next_write() {
 #[test]
 fn an_idle_service() {
     let state = persisted_state("entries/current.json");
-    assert_eq!(state.framework_id().unwrap().0, FRAMEWORK);
+    assert_eq!(state.framework_id().unwrap().0, FRAMEWORK_ID);
     assert_eq!(state.target(), &targets()[3]);
     assert!(state.cluster().is_formed() && state.is_authentication_enabled());
     assert_eq!(cluster_id(&state), RESTORED_CLUSTER);
@@ -79,7 +79,10 @@ fn an_idle_service() {
     let slot = state.slots().get(SlotName::of(0)).unwrap();
     assert!(matches!(slot.membership(), Membership::Voter(_)) && slot.runs());
     assert_eq!(slot.placement().unwrap().hostname.0, "127.0.0.5");
-    assert_eq!(slot.reached().unwrap().index, 179_916_187_687_497);
+    assert_eq!(
+        slot.wal_high_water_mark().unwrap().index,
+        179_916_187_687_497
+    );
     assert_eq!(slot.superseded().len(), 2);
     let identity = state.identity_of(SlotName::of(0)).unwrap();
     assert_eq!(identity.member_id.to_string(), "ae49a49a1ac8a214");
@@ -129,7 +132,10 @@ fn a_restored_cluster_that_forms_in_format_3() {
     let cluster = state.cluster().incarnation().unwrap();
     assert_eq!(cluster.first_raft_index, Some(179_916_204_875_800));
     // In this sample, an operator has discarded the data that the restore replaced.
-    assert_eq!(state.replaced()[0].cluster_id.to_string(), RESTORED_CLUSTER);
+    assert_eq!(
+        state.replaced_clusters()[0].cluster_id.to_string(),
+        RESTORED_CLUSTER
+    );
     assert_eq!(state.unsaved_clusters().count(), 0);
 }
 
@@ -160,8 +166,8 @@ fn a_staged_restore_in_format_4() {
 fn replaced_data_that_is_in_no_backup_in_format_4() {
     let state = persisted_state("entries/current.saving.json");
     assert_eq!(cluster_id(&state), RESTORED_CLUSTER);
-    let [data] = state.replaced() else {
-        panic!("{:?}", state.replaced());
+    let [data] = state.replaced_clusters() else {
+        panic!("{:?}", state.replaced_clusters());
     };
     assert_eq!(data.cluster_id.to_string(), FIRST_CLUSTER);
     assert!(state.unsaved_clusters().eq([data]) && data.successor.is_none());
@@ -210,7 +216,7 @@ fn the_targets_and_their_options() {
 
 #[test]
 fn the_start_options_lack_later_updates() {
-    let state = State::with("entries/start-options.json");
+    let state = State::with_entry("entries/start-options.json");
     let options = state.open().start_options().unwrap().unwrap();
     assert_eq!(options["node"]["count"], 3);
     assert_eq!(options["backup"]["store"], FIRST_STORE);
@@ -219,10 +225,10 @@ fn the_start_options_lack_later_updates() {
 
 #[test]
 fn the_last_change_can_be_cancelled() {
-    let state = State::with("entries/last-change.json");
+    let state = State::with_entry("entries/last-change.json");
     let store = state.open();
     let state = store.load().unwrap().unwrap().state;
-    let before = store.options_before(&state).unwrap().unwrap();
+    let before = store.options_before_last_change(&state).unwrap().unwrap();
     assert_eq!(before["backup"]["store"], FIRST_STORE);
     assert_eq!(before["node"]["count"], 1);
     let [.., previous, _] = targets();
@@ -231,18 +237,22 @@ fn the_last_change_can_be_cancelled() {
 
 #[test]
 fn a_last_change_that_is_outdated_or_damaged_is_dropped() {
-    let state = State::with("entries/last-change.json");
+    let state = State::with_entry("entries/last-change.json");
     let store = state.open();
     for entry in [r#"{"before":{},"after":{"node":{"count":9}}}"#, "7"] {
         store.put_sample("last-change", entry);
         let state = store.load().unwrap().unwrap().state;
-        assert_eq!(store.options_before(&state).unwrap(), None, "{entry}");
+        assert_eq!(
+            store.options_before_last_change(&state).unwrap(),
+            None,
+            "{entry}"
+        );
     }
 }
 
 #[test]
 fn the_rollback_point_holds_for_the_current_target() {
-    let state = State::with("entries/rollback-point.json");
+    let state = State::with_entry("entries/rollback-point.json");
     let store = state.open();
     let rollback_point = || {
         let state = store.load().unwrap().unwrap().state;
@@ -292,14 +302,14 @@ fn an_ended_prefix_restore_names_its_keys() {
 #[test]
 fn the_key_opens_both_entries_of_the_cas() {
     let key = release::read("throwaway-ca.key");
-    let state = State::with("entries/certificate-authorities.json");
+    let state = State::with_entry("entries/certificate-authorities.json");
     let first = state.open().authorities().unwrap().unwrap();
-    let state = State::with("entries/certificate-authorities-by-key.json");
+    let state = State::with_entry("entries/certificate-authorities-by-key.json");
     let by_key = state.open().encrypted_cas().unwrap();
     assert_eq!(by_key, [first]);
 
     let cas = sealed::open(&by_key[0], &key).unwrap();
-    let number = persisted_state("entries/current.json").authority().number;
+    let number = persisted_state("entries/current.json").ca_state().number;
     for ca in &cas[&number] {
         let private_key = rcgen::KeyPair::from_pem(&ca.key).unwrap();
         let der = pem::parse(&ca.certificate).unwrap();
@@ -313,10 +323,10 @@ fn the_key_opens_both_entries_of_the_cas() {
 
 #[test]
 fn a_framework_that_mesos_has_removed() {
-    let state = State::with("entries/removed-framework.json");
+    let state = State::with_entry("entries/removed-framework.json");
     assert_eq!(
         state.open().removed_framework().unwrap().unwrap().0,
-        FRAMEWORK
+        FRAMEWORK_ID
     );
 }
 

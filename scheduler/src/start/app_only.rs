@@ -16,14 +16,14 @@ use crate::controllers::options::start_options::StartOptions;
 /// Why an uninstall removes only the Marathon app, and leaves the service's members, volumes and
 /// state alone.
 #[derive(Clone, Debug)]
-pub(super) enum Reason {
+pub(super) enum AppOnlyReason {
     /// The ID of the Marathon app does not match the service name in its options.
-    OtherApp { message: String },
+    AppIdMismatch { message: String },
     /// Options that identify the service, such as `service.name`, are invalid.
-    RefusedIdentity { message: String },
+    InvalidIdentity { message: String },
 }
 
-impl Reason {
+impl AppOnlyReason {
     /// Returns why only the app may be removed, or `None` if the service can be uninstalled.
     /// `invalid_identity_options` lists the invalid options among those that identify the service.
     pub(super) fn find(
@@ -32,7 +32,7 @@ impl Reason {
         invalid_identity_options: &[&str],
     ) -> Option<Self> {
         if let Some(error) = super::other_app(options, marathon) {
-            return Some(Reason::OtherApp {
+            return Some(AppOnlyReason::AppIdMismatch {
                 message: error.to_string(),
             });
         }
@@ -45,12 +45,13 @@ impl Reason {
              options, and uninstall that",
             invalid_identity_options.join(", ")
         );
-        Some(Reason::RefusedIdentity { message })
+        Some(AppOnlyReason::InvalidIdentity { message })
     }
 
     fn message(&self) -> &str {
         match self {
-            Reason::OtherApp { message } | Reason::RefusedIdentity { message } => message,
+            AppOnlyReason::AppIdMismatch { message }
+            | AppOnlyReason::InvalidIdentity { message } => message,
         }
     }
 }
@@ -58,7 +59,7 @@ impl Reason {
 /// Answers Marathon and Cosmos until the scheduler is stopped.
 pub(super) async fn serve(
     start_options: &StartOptions,
-    reason: Reason,
+    reason: AppOnlyReason,
     shutdown: watch::Receiver<bool>,
 ) -> Result<(), StartError> {
     tracing::warn!("{}", reason.message());
@@ -89,11 +90,11 @@ pub(super) async fn serve(
 /// requests for a different, healthy service. That app must never report a complete plan: if the
 /// other service is being uninstalled, Cosmos would delete its scheduler before the volumes are
 /// released.
-fn respond(reason: &Reason, path: &str) -> Response {
+fn respond(reason: &AppOnlyReason, path: &str) -> Response {
     let message = reason.message().to_owned();
     let code = match (path, reason) {
         ("/v1/livez", _) => return "ok".into_response(),
-        ("/v1/plans/deploy", Reason::RefusedIdentity { .. }) => {
+        ("/v1/plans/deploy", AppOnlyReason::InvalidIdentity { .. }) => {
             let plan = PlanInfo {
                 phases: Vec::new(),
                 errors: Vec::new(),
@@ -104,8 +105,8 @@ fn respond(reason: &Reason, path: &str) -> Response {
             };
             return Json(plan).into_response();
         }
-        (_, Reason::RefusedIdentity { .. }) => "not_now",
-        (_, Reason::OtherApp { .. }) => "other_app",
+        (_, AppOnlyReason::InvalidIdentity { .. }) => "not_now",
+        (_, AppOnlyReason::AppIdMismatch { .. }) => "other_app",
     };
     let code = code.to_owned();
     (StatusCode::CONFLICT, Json(Problem { code, message })).into_response()
@@ -119,7 +120,7 @@ mod tests {
         app: &str,
         name: &str,
         invalid_identity_options: &[&str],
-    ) -> Option<Reason> {
+    ) -> Option<AppOnlyReason> {
         let marathon = Marathon::new(|variable| match variable {
             "MARATHON_APP_ID" => Some(app.to_owned()),
             "ETCDFW_SERVICE__NAME" => Some(name.to_owned()),
@@ -127,7 +128,7 @@ mod tests {
         });
         let mut options = Options::default();
         options.service.name = name.parse().unwrap_or(options.service.name);
-        Reason::find(&options, &marathon, invalid_identity_options)
+        AppOnlyReason::find(&options, &marathon, invalid_identity_options)
     }
 
     #[test]

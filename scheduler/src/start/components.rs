@@ -51,7 +51,7 @@ use etcd_backup_service::BackupService;
 pub(super) struct Components {
     /// The adapters and controllers, in the form in which the API handlers share them.
     pub(super) api: ApiState,
-    pub(super) owners: StateControllers,
+    pub(super) state_controllers: StateControllers,
     pub(super) history_writer: HistoryWriter,
     /// The model and the options that the event loop starts with.
     pub(super) initial_state: InitialState,
@@ -98,7 +98,7 @@ pub(super) async fn build(
     )
     .await?;
     let options = &initial_state.options;
-    let certificates = certificates(
+    let certificates = open_certificates(
         &store,
         options,
         marathon,
@@ -116,7 +116,7 @@ pub(super) async fn build(
     events.note_new_defaults(&initial_state.new_defaults, now);
     if let Some(before) = target_before {
         events.note_options(
-            &store.changes(&before, &initial_state.model.target_id)?,
+            &store.option_changes(&before, &initial_state.model.target_id)?,
             None,
             now,
         );
@@ -179,9 +179,9 @@ pub(super) async fn build(
     let api = ApiState {
         published,
         commands,
-        facts,
-        members,
-        readers,
+        fact_sender: facts,
+        etcd_client: members,
+        database_readers: readers,
         secrets,
         findings: watch::Sender::default(),
         crashed_tasks,
@@ -205,12 +205,16 @@ pub(super) async fn build(
         compute_status: etcd_planner::status::status,
         certificates,
         tls: credentials.tls.clone(),
-        started: Arc::new(start_options),
+        start_options: Arc::new(start_options),
     };
     let model = &initial_state.model;
-    api.set_rollback(&rollback::advice(&api.store, &api.started, &model.state));
+    api.set_rollback(&rollback::advice_for_status(
+        &api.store,
+        &api.start_options,
+        &model.state,
+    ));
     Ok(Components {
-        owners: state_owners(&api)?,
+        state_controllers: open_state_controllers(&api)?,
         history_writer: history_writer(&api),
         api,
         initial_state,
@@ -222,10 +226,10 @@ pub(super) async fn build(
     })
 }
 
-fn state_owners(api: &ApiState) -> Result<StateControllers, StartError> {
+fn open_state_controllers(api: &ApiState) -> Result<StateControllers, StartError> {
     let secrets = SecretWatcher::open(
         api.published.clone(),
-        api.facts.clone(),
+        api.fact_sender.clone(),
         api.secrets.revoked.clone(),
         Arc::clone(&api.events),
         api.findings.clone(),
@@ -237,7 +241,7 @@ fn state_owners(api: &ApiState) -> Result<StateControllers, StartError> {
         certificates: Arc::clone(&api.certificates),
         store: Arc::clone(&api.store),
         published: api.published.clone(),
-        facts: api.facts.clone(),
+        facts: api.fact_sender.clone(),
         findings: api.findings.clone(),
     };
     let copies = StateCopies::open(dependencies, &api.options)?;
@@ -276,7 +280,7 @@ async fn build_initial_state(
     record_missing_binaries(artifacts, &mut initial_state.model);
     teardown::replace_framework(store, &mut initial_state)?;
     if start_options.marathon.removes_service {
-        remove_service(&mut initial_state.model);
+        apply_uninstall_command(&mut initial_state.model);
     }
     Ok(initial_state)
 }
@@ -288,7 +292,7 @@ async fn report_snapshot_target(
     model: &Model,
     client: &Client,
 ) -> Result<(), StartError> {
-    if let Some(snapshot) = model.state.snapshot()
+    if let Some(snapshot) = model.state.pre_upgrade_snapshot()
         && let Some(stored) = store.target(&snapshot.target)?
         && let Some(version) = snapshot.precedes.or(stored.target.program.version)
     {
@@ -303,7 +307,7 @@ async fn report_snapshot_target(
 }
 
 /// Creates the controller of the CAs, and opens the CAs if the members need certificates.
-fn certificates(
+fn open_certificates(
     store: &Arc<Store>,
     options: &Options,
     marathon: &Marathon,
@@ -316,7 +320,7 @@ fn certificates(
     let certificates =
         Certificates::with_secrets(Arc::clone(store), options, account, secrets.clone());
     if certificates::are_needed(&model.target, &model.state)
-        && let Err(error) = certificates.open(model.state.authority())
+        && let Err(error) = certificates.open(model.state.ca_state())
     {
         // This is not fatal, because the members keep running. Opening the CAs is retried, and
         // `status` reports the error.
@@ -328,7 +332,7 @@ fn certificates(
 
 /// Applies the uninstall command, which DC/OS requests by restarting the scheduler in uninstall
 /// mode. If no framework was ever registered, the framework counts as removed at once.
-fn remove_service(model: &mut Model) {
+fn apply_uninstall_command(model: &mut Model) {
     let command = Command::Uninstall {
         service: model.target.service.clone(),
         skip_lost_agents: false,

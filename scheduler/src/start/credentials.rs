@@ -41,8 +41,8 @@ impl Credentials {
         let revoked = RevokedSecrets::default();
         masters::set_client_certificate(&mesos_v1::TlsSettings::default(), options)?;
         let credentials = Credentials {
-            access: Arc::new(access(options, &start_options.marathon, &revoked)?),
-            tls: listeners::tls(options)?.map(Arc::new),
+            access: Arc::new(access_policy(options, &start_options.marathon, &revoked)?),
+            tls: listeners::load_api_tls(options)?.map(Arc::new),
             mesos: options
                 .scheduler
                 .mesos_credential
@@ -53,7 +53,7 @@ impl Credentials {
         };
         supervisor.spawn("credential-files", &(), |()| credential_file::watch_files());
         if let Some(mesos) = &credentials.mesos {
-            supervisor.spawn("mesos-credential", mesos, MesosCredentialFile::follow);
+            supervisor.spawn("mesos-credential", mesos, MesosCredentialFile::follow_file);
         }
         Ok(credentials)
     }
@@ -76,7 +76,7 @@ impl Credentials {
 
 /// Returns the paths of all credential files that the options name.
 pub(super) fn paths(options: &Options) -> Vec<PathBuf> {
-    secrets::files(options).into_values().collect()
+    secrets::credential_files(options).into_values().collect()
 }
 
 /// Makes SIGHUP reload all credential files.
@@ -123,7 +123,7 @@ pub(super) fn service_account(
 /// Returns the access policy of the API. Validation of the options has already ensured that an API
 /// without authentication is reachable from other hosts only if the operator has explicitly allowed
 /// it.
-fn access(
+fn access_policy(
     options: &Options,
     marathon: &Marathon,
     revoked: &RevokedSecrets,

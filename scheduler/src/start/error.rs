@@ -27,7 +27,7 @@ pub(crate) enum StartError {
     Artifacts(#[from] ArtifactError),
     /// The service cannot start with these options.
     #[error(transparent)]
-    Begin(#[from] StartupError),
+    Startup(#[from] StartupError),
     /// An unusable secret prevents the scheduler's upgrade. A restart may help, because the server
     /// that provides the secret may only be down temporarily.
     #[error(transparent)]
@@ -55,7 +55,7 @@ pub(crate) enum StartError {
          with `{}`. For another service, set service.name, and do not use --app-id",
         etcd_api::dcos_commands::DcosCommands::new(.app).remove_app()
     )]
-    OtherApp { app: String, service: String },
+    AppIdMismatch { app: String, service: String },
     /// The event loop has failed.
     #[error(transparent)]
     Loop(#[from] LoopError),
@@ -79,15 +79,15 @@ impl StartError {
             StartError::Store(StoreError::CredentialsNotFetched { .. }) => EXIT_SYSTEM,
             _ if self.may_be_temporary() => EXIT_SYSTEM,
             StartError::Store(_)
-            | StartError::Begin(StartupError::Store(_))
+            | StartError::Startup(StartupError::Store(_))
             | StartError::Loop(LoopError::Store(_)) => EXIT_STORE,
             StartError::Artifacts(_)
-            | StartError::Begin(
+            | StartError::Startup(
                 StartupError::Refused(_) | StartupError::NotUpgraded(_),
             )
             | StartError::Tokens(_)
             | StartError::ServiceAccount(_)
-            | StartError::OtherApp { .. }
+            | StartError::AppIdMismatch { .. }
             | StartError::Unusable(_) => EXIT_OPTIONS,
             StartError::Client(_)
             | StartError::Runtime(_)
@@ -104,7 +104,7 @@ impl StartError {
     pub(crate) fn is_lock_lost(&self) -> bool {
         match self {
             StartError::Store(error)
-            | StartError::Begin(StartupError::Store(error))
+            | StartError::Startup(StartupError::Store(error))
             | StartError::Loop(LoopError::Store(error)) => matches!(
                 error,
                 StoreError::NoLock { .. }
@@ -128,15 +128,17 @@ impl StartError {
         use io::ErrorKind::{InvalidData, IsADirectory, NotFound, PermissionDenied};
         match self {
             StartError::Artifacts(ArtifactError::Unreadable { path, .. }) => {
-                path.parent().is_some_and(Path::is_dir) || awaits_a_mount(path)
+                path.parent().is_some_and(Path::is_dir)
+                    || is_below_empty_mount_point(path)
             }
             StartError::Artifacts(ArtifactError::NotKept { .. }) => true,
             StartError::Tokens(TokenFileError::Unreadable { path, why }) => {
                 let permanent_errors =
                     [NotFound, PermissionDenied, IsADirectory, InvalidData];
-                !permanent_errors.contains(&why.kind()) || awaits_a_mount(path)
+                !permanent_errors.contains(&why.kind())
+                    || is_below_empty_mount_point(path)
             }
-            StartError::Unusable(it) => awaits_a_mount(Path::new(&it.place)),
+            StartError::Unusable(it) => is_below_empty_mount_point(Path::new(&it.place)),
             _ => false,
         }
     }
@@ -144,7 +146,7 @@ impl StartError {
 
 /// Whether the nearest readable ancestor of an absolute path is an empty directory, which is how a
 /// mount point looks before its disk is mounted.
-fn awaits_a_mount(path: &Path) -> bool {
+fn is_below_empty_mount_point(path: &Path) -> bool {
     let nearest = path.ancestors().skip(1).find_map(|it| it.read_dir().ok());
     path.is_absolute() && nearest.is_some_and(|mut entries| entries.next().is_none())
 }

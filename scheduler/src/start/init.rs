@@ -19,7 +19,7 @@ use etcd_config::load::LoadErrors;
 
 use super::{EXIT_OPTIONS, EXIT_SYSTEM};
 use crate::controllers::certificates::CertificateError;
-use checks::Installation;
+use checks::InstallationStatus;
 use files::Files;
 pub(crate) use secret::NewSecret;
 
@@ -77,7 +77,7 @@ enum InitError {
     #[error(
         "a check has failed. Nothing was written. Correct it, or add --ignore-checks"
     )]
-    Checks,
+    CheckFailed,
     #[error("cannot write {}: {source}", .path.display())]
     File { path: PathBuf, source: io::Error },
     #[error("cannot create the API's certificate: {0}")]
@@ -109,7 +109,7 @@ impl Init {
         };
         eprintln!("error: {error}");
         ExitCode::from(match error {
-            InitError::Checks => 1,
+            InitError::CheckFailed => 1,
             InitError::File { .. } => EXIT_SYSTEM,
             InitError::Usage(_) | InitError::Options(_) | InitError::Certificate(_) => {
                 EXIT_OPTIONS
@@ -123,10 +123,10 @@ impl Init {
         options::validate_paths(&options)?;
         let mut files = Files::generate(self, &options, directory).await?;
         let check_results = checks::run(&options, &files).await?;
-        if !check_results.have_passed && !self.ignore_checks {
-            return Err(InitError::Checks);
+        if !check_results.all_passed && !self.ignore_checks {
+            return Err(InitError::CheckFailed);
         }
-        files.replace(directory.join("env"), self.environment(&options, &files));
+        files.add_replacement(directory.join("env"), self.env_script(&options, &files));
         files.add_options(file, text);
         print_line("");
         files.write(&options.scheduler.state_dir)?;
@@ -140,7 +140,7 @@ impl Init {
     /// Returns the content of `env`, a shell script that sets the CLI's environment variables. The
     /// script reads the newest token from the token file each time, so that it contains no secret
     /// itself.
-    fn environment(&self, options: &Options, files: &Files) -> String {
+    fn env_script(&self, options: &Options, files: &Files) -> String {
         let scheduler = &options.scheduler;
         let scheme = if scheduler.tls_certificate.is_some() {
             "https"
@@ -158,18 +158,18 @@ impl Init {
         lines.extend(
             files
                 .api_ca()
-                .map(|path| format!("export ETCDFW_CA_FILE={}", quoted(path))),
+                .map(|path| format!("export ETCDFW_CA_FILE={}", shell_quoted(path))),
         );
         lines.extend(scheduler.token_file.iter().map(|path| {
             let newest =
                 r#"awk -F '[: \r]' '$1 == "write" { token = $2 } END { print token }'"#;
-            format!("export ETCDFW_TOKEN=\"$({newest} {})\"", quoted(path))
+            format!("export ETCDFW_TOKEN=\"$({newest} {})\"", shell_quoted(path))
         }));
         lines.extend(
             scheduler
                 .etcd_dir
                 .iter()
-                .map(|path| format!("export PATH={}:\"$PATH\"", quoted(path))),
+                .map(|path| format!("export PATH={}:\"$PATH\"", shell_quoted(path))),
         );
         lines.join("\n") + "\n"
     }
@@ -179,14 +179,14 @@ impl Init {
         options: &Options,
         files: &Files,
         file: &Path,
-        installation: Installation,
+        installation: InstallationStatus,
     ) -> String {
         let directory = file.parent().unwrap_or(file).display();
-        let mut steps = files.precautions(options);
-        if installation == Installation::Lost {
+        let mut steps = files.safekeeping_steps(options);
+        if installation == InstallationStatus::Lost {
             steps.push(format!("This is a rebuild: see recovery/scheduler-loss.md in the manual. Start the scheduler, and restore its CAs and \
                  options:\n  systemctl enable --now etcd-mesos\n  . {directory}/env\n  dcos-etcd state restore --wait"));
-        } else if installation == Installation::Existing {
+        } else if installation == InstallationStatus::Existing {
             steps.push("Start the scheduler, or have it read the new files:\n  systemctl enable etcd-mesos && systemctl reload-or-restart etcd-mesos".to_owned());
         } else if options.backup.store.is_none() {
             steps.push(format!(
@@ -225,7 +225,7 @@ impl Init {
     }
 }
 
-fn quoted(path: &Path) -> String {
+fn shell_quoted(path: &Path) -> String {
     let path = path.to_string_lossy();
     // Quoting fails only for a NUL byte, which no file path contains.
     shlex::try_quote(&path).unwrap_or_default().into_owned()

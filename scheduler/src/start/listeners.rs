@@ -98,7 +98,7 @@ impl Listeners {
     }
 }
 
-pub(super) fn tls(options: &Options) -> Result<Option<Tls>, StartError> {
+pub(super) fn load_api_tls(options: &Options) -> Result<Option<Tls>, StartError> {
     let scheduler = &options.scheduler;
     let (Some(certificate), Some(key)) = (&scheduler.tls_certificate, &scheduler.tls_key)
     else {
@@ -138,9 +138,10 @@ mod tests {
         let mut options = Options::default();
         let scheduler = &mut options.scheduler;
         scheduler.listen = "127.0.0.1:0".parse().unwrap();
-        let listeners = Listeners::open(&options, tls(&options).unwrap().map(Arc::new))
-            .await
-            .unwrap();
+        let listeners =
+            Listeners::open(&options, load_api_tls(&options).unwrap().map(Arc::new))
+                .await
+                .unwrap();
         assert_eq!(listeners.web_url, listeners.base_url);
         assert!(
             listeners.web_url.starts_with("http://"),
@@ -159,9 +160,10 @@ mod tests {
         }
         options.scheduler.tls_certificate = Some(certificate);
         options.scheduler.tls_key = Some(key);
-        let listeners = Listeners::open(&options, tls(&options).unwrap().map(Arc::new))
-            .await
-            .unwrap();
+        let listeners =
+            Listeners::open(&options, load_api_tls(&options).unwrap().map(Arc::new))
+                .await
+                .unwrap();
         let port = listeners.api.local_addr().unwrap().port();
         assert_eq!(listeners.web_url, format!("https://127.0.0.1:{port}"));
         assert!(

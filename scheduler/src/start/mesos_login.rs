@@ -8,7 +8,7 @@ use mesos_v1::{Access, Credential, Masters, OperatorClient};
 use super::{StartError, masters};
 use crate::adapters::store::Store;
 
-pub(super) const REJECTED: &str =
+pub(super) const LOGIN_REJECTED_MESSAGE: &str =
     "the Mesos master accepts no secret of scheduler.mesos_credential";
 
 /// The Mesos masters and the framework ID that the state store has recorded for the service.

@@ -48,7 +48,7 @@ use self::supervisor::{Supervisor, run_essential};
 use crate::adapters::marathon::Marathon;
 use crate::adapters::mesos::framework;
 use crate::adapters::secrets;
-pub(crate) use crate::adapters::start_files::note_start_files;
+pub(crate) use crate::adapters::start_files::record_startup_files;
 use crate::adapters::store::Store;
 use crate::controllers::backups::host::with_store;
 use crate::controllers::options::start_options::StartOptions;
@@ -66,7 +66,8 @@ pub(crate) async fn run(
 ) -> Result<(), StartError> {
     let (options, marathon) = (&started.options, &started.marathon);
     if marathon.removes_service {
-        if let Some(reason) = app_only::Reason::find(options, marathon, refused_identity)
+        if let Some(reason) =
+            app_only::AppOnlyReason::find(options, marathon, refused_identity)
         {
             return app_only::serve(&started, reason, shutdown).await;
         }
@@ -127,7 +128,7 @@ async fn run_active(
     Box::pin(upgrade::validate(&started, &credentials, &masters, &store)).await?;
     let Components {
         api,
-        owners,
+        state_controllers: owners,
         history_writer: past,
         initial_state: beginning,
         channels,
@@ -188,13 +189,13 @@ async fn run_active(
     let wiring = Wiring {
         commands: channels.commands,
         facts: channels.facts,
-        fact_sender: api.facts,
+        fact_sender: api.fact_sender,
         unsubscribe,
         fetch_errors,
         etcd: EtcdAccess {
             published: api.published,
-            members: api.members,
-            readers: api.readers,
+            members: api.etcd_client,
+            readers: api.database_readers,
             secrets: api.secrets,
             backups: Arc::clone(&api.backups),
         },
@@ -211,7 +212,7 @@ async fn run_active(
         files,
         metrics: api.metrics,
         certificates: api.certificates,
-        leaves_nothing: api.started.marathon.removes_service,
+        leaves_nothing: api.start_options.marathon.removes_service,
     };
     let event_loop = EventLoop::new(model, api.store, version, wiring);
     run_essential("event-loop", event_loop.run(shutdown)).await?;
@@ -230,7 +231,7 @@ async fn stopped(mut shutdown: watch::Receiver<bool>) {
 fn other_app(options: &Options, marathon: &Marathon) -> Option<StartError> {
     marathon
         .is_of_other_service(options)
-        .then(|| StartError::OtherApp {
+        .then(|| StartError::AppIdMismatch {
             app: marathon.app.clone().unwrap_or_default(),
             service: marathon.service_name(options).to_owned(),
         })
@@ -245,7 +246,8 @@ async fn refuse_unroutable_name(
     empty_store.delete()?;
     let (options, marathon) = (&started.options, &started.marathon);
     if marathon.removes_service
-        && let Some(reason) = app_only::Reason::find(options, marathon, &["service.name"])
+        && let Some(reason) =
+            app_only::AppOnlyReason::find(options, marathon, &["service.name"])
     {
         return app_only::serve(started, reason, shutdown).await;
     }

@@ -81,7 +81,10 @@ fn refused(why: impl Display) -> String {
 fn told(preview: &Preview) -> String {
     let mut lines: Vec<String> =
         preview.changes.iter().map(ToString::to_string).collect();
-    lines.extend(other_programs(&preview.present, &preview.wanted));
+    lines.extend(other_programs(
+        &preview.current_binaries,
+        &preview.new_binaries,
+    ));
     // A single step has its line already.
     if preview.upgrade_path.len() > 2 {
         let path: Vec<String> = preview

@@ -37,11 +37,11 @@ pub fn main() -> ExitCode {
     if let Some(Task::PlanUpdate(arguments)) = &command_line.task {
         return plan_update(&command_line, arguments);
     }
-    start::note_start_files(command_line.options.as_deref());
+    start::record_startup_files(command_line.options.as_deref());
     let marathon = Marathon::new(|name| std::env::var(name).ok());
     let loaded = match marathon.removes_service {
         true => UninstallOptions::load(&command_line, &marathon)
-            .map(|uninstall| (uninstall.loaded, uninstall.refused_identity)),
+            .map(|uninstall| (uninstall.loaded, uninstall.invalid_identity_options)),
         false => command_line.load().map(|loaded| (loaded, Vec::new())),
     };
     let (loaded, invalid_identity_options) = match loaded {
@@ -121,7 +121,7 @@ fn restart(binary: PathBuf) -> std::io::Error {
 /// Runs `plan-update`, which prints what new options would change. If the options are refused, the
 /// reasons go to stderr.
 fn plan_update(command_line: &CommandLine, arguments: &PlanUpdate) -> ExitCode {
-    match what_would_change(command_line, arguments) {
+    match preview_update(command_line, arguments) {
         Ok(text) => {
             // Ignore write errors, because a reader such as `head` may close the pipe early.
             let _ = write!(std::io::stdout(), "{text}");
@@ -134,7 +134,7 @@ fn plan_update(command_line: &CommandLine, arguments: &PlanUpdate) -> ExitCode {
     }
 }
 
-fn what_would_change(
+fn preview_update(
     command_line: &CommandLine,
     arguments: &PlanUpdate,
 ) -> Result<String, Box<dyn std::error::Error>> {

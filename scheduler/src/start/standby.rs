@@ -14,9 +14,9 @@ use tracing::{info, warn};
 
 use super::credentials::{self, Credentials};
 use super::listeners::Listeners;
-use super::mesos_login::{MesosLogin, REJECTED, Registration};
+use super::mesos_login::{LOGIN_REJECTED_MESSAGE, MesosLogin, Registration};
 use super::{StartError, masters, plan_update};
-use crate::adapters::credential_file::Version;
+use crate::adapters::credential_file::FilesVersion;
 use crate::adapters::secrets::SecretReader;
 use crate::adapters::start_files;
 use crate::adapters::store::{
@@ -76,17 +76,17 @@ pub(super) async fn serve(
         };
     let (lock, lock_receiver) = watch::channel(LockState::Pending);
     let router = standby::router(Arc::clone(&credentials.access), lock_receiver);
-    let reporter = Reporter {
-        started: start_options.clone(),
+    let reporter = ReadinessReporter {
+        start_options: start_options.clone(),
         credentials: credentials.clone(),
-        place: zookeeper_location,
+        zookeeper_location,
         login,
         url,
         lock,
         readiness,
         manifests: Arc::default(),
         runtime: Handle::current(),
-        logged: None,
+        logged_problems: None,
     };
     tokio::task::spawn_blocking(move || reporter.run());
     if let Some(listeners) = listeners {
@@ -97,10 +97,10 @@ pub(super) async fn serve(
 
 /// Validates the standby's setup periodically, and publishes the result in ZooKeeper. Its methods
 /// block, so it runs on a thread of its own.
-struct Reporter {
-    started: StartOptions,
+struct ReadinessReporter {
+    start_options: StartOptions,
     credentials: Credentials,
-    place: ZooKeeperPlace,
+    zookeeper_location: ZooKeeperPlace,
     login: Option<MesosLogin>,
     readiness: watch::Sender<Readiness>,
     /// The URL of this standby, or the reason why it does not listen.
@@ -108,26 +108,26 @@ struct Reporter {
     lock: watch::Sender<LockState>,
     manifests: Arc<ManifestCache>,
     runtime: Handle,
-    logged: Option<Vec<String>>,
+    logged_problems: Option<Vec<String>>,
 }
 
-impl Reporter {
+impl ReadinessReporter {
     fn run(mut self) {
         while self.wait_for_next_poll() {
-            if let Err(error) =
-                Store::observe(&self.place).and_then(|store| self.observe(&store))
+            if let Err(error) = Store::observe(&self.zookeeper_location)
+                .and_then(|store| self.validate_and_report(&store))
             {
                 self.lock
                     .send_replace(LockState::Unknown(error.to_string()));
-                if self.logged.is_none() {
+                if self.logged_problems.is_none() {
                     let mut report = StandbyReport::default();
                     self.validate_options(
-                        &self.started.options,
+                        &self.start_options.options,
                         &[],
                         &EtcdHistory::default(),
                         &mut report,
                     );
-                    self.log(&report.status.problems);
+                    self.log_changed_problems(&report.status.problems);
                 }
             }
         }
@@ -141,10 +141,10 @@ impl Reporter {
 
     /// Keeps validating and reporting until the ZooKeeper session fails or this scheduler takes
     /// over.
-    fn observe(&mut self, store: &Store) -> Result<(), StoreError> {
+    fn validate_and_report(&mut self, store: &Store) -> Result<(), StoreError> {
         let mut next_validation_at = Instant::now();
         let (mut validated_inputs, mut files) =
-            (None, credentials::paths(&self.started.options));
+            (None, credentials::paths(&self.start_options.options));
         let (mut next_login_at, mut is_login_rejected) = (
             next_validation_at,
             *self.readiness.borrow() == Readiness::Rejected,
@@ -161,14 +161,16 @@ impl Reporter {
                 next_login_at = Instant::now() + LOGIN_INTERVAL;
             }
             let state = match zookeeper.active_scheduler() {
-                Ok(None) if is_login_rejected => LockState::Declined(REJECTED),
+                Ok(None) if is_login_rejected => {
+                    LockState::Declined(LOGIN_REJECTED_MESSAGE)
+                }
                 Ok(active) => active.map_or(LockState::Pending, LockState::HeldBy),
                 Err(_) if zookeeper.state_access()? == StateAccess::Refused => {
-                    LockState::Refused
+                    LockState::CredentialsRejected
                 }
                 Err(error) => return Err(error),
             };
-            let is_zookeeper_refused = matches!(state, LockState::Refused);
+            let is_zookeeper_refused = matches!(state, LockState::CredentialsRejected);
             let active = match &state {
                 LockState::HeldBy(active) => Some(active.as_str()),
                 _ => None,
@@ -182,7 +184,7 @@ impl Reporter {
                 .map(|stored| stored.state.target().clone());
             let inputs = Some((
                 target,
-                Version::of(&files),
+                FilesVersion::of(&files),
                 start_files::changed(),
                 is_login_rejected,
                 secrets.clone(),
@@ -192,7 +194,8 @@ impl Reporter {
             {
                 let mut report = self.local_report();
                 let problems = &mut report.status.problems;
-                problems.extend(is_login_rejected.then(|| REJECTED.to_owned()));
+                problems
+                    .extend(is_login_rejected.then(|| LOGIN_REJECTED_MESSAGE.to_owned()));
                 if zookeeper.state_access()? == StateAccess::Refused {
                     problems
                         .push(format!("after a restart it would be {ZOOKEEPER_REFUSES}"));
@@ -201,7 +204,7 @@ impl Reporter {
                     Ok(options) => files = credentials::paths(&options),
                     Err(error) => report.status.problems.push(error.to_string()),
                 }
-                self.log(&report.status.problems);
+                self.log_changed_problems(&report.status.problems);
                 let (readiness, interval) = if report.status.is_ready() {
                     (Readiness::Ready, VALIDATE_INTERVAL)
                 } else if is_login_rejected {
@@ -233,7 +236,7 @@ impl Reporter {
             .err()
             .into_iter()
             .chain(self.credentials.failures())
-            .chain(self.place.credentials_failure());
+            .chain(self.zookeeper_location.credentials_failure());
         StandbyReport {
             status: StandbyStatus {
                 url: self.url.clone().ok(),
@@ -241,7 +244,7 @@ impl Reporter {
                 problems: problems.collect(),
                 ..StandbyStatus::default()
             },
-            secrets: self.place.fingerprints(),
+            secrets: self.zookeeper_location.fingerprints(),
             changed_files: start_files::changed(),
             ..StandbyReport::default()
         }
@@ -255,7 +258,7 @@ impl Reporter {
         secrets: &ActiveSecrets,
         report: &mut StandbyReport,
     ) -> Result<Options, StartError> {
-        let options = self.started.effective(store)?.options;
+        let options = self.start_options.effective(store)?.options;
         if let Some((login, registration)) =
             self.login.as_ref().zip(Registration::read(store))
         {
@@ -269,7 +272,7 @@ impl Reporter {
                     .err(),
             );
         }
-        let executors = store.executors_prevent_upgrade(&options.scheduler.state_dir);
+        let executors = store.outdated_executors_message(&options.scheduler.state_dir);
         report
             .status
             .problems
@@ -284,7 +287,7 @@ impl Reporter {
             report,
         ) {
             let report = &mut report.status;
-            match startup::preview(store, &self.started, &served_binaries.into())? {
+            match startup::preview(store, &self.start_options, &served_binaries.into())? {
                 Ok(preview) => {
                     let changes = preview
                         .changes
@@ -292,15 +295,15 @@ impl Reporter {
                         .filter(|change| !change.is_host_specific());
                     report.differences.extend(changes.map(Change::to_string));
                     report.differences.extend(plan_update::other_programs(
-                        &preview.present,
-                        &preview.wanted,
+                        &preview.current_binaries,
+                        &preview.new_binaries,
                     ));
                 }
                 Err(PreviewError::NoStoredOptions) => {}
                 Err(error) => report.problems.push(error.to_string()),
             }
         }
-        validate_files(&self.started.options).map(|()| options)
+        validate_files(&self.start_options.options).map(|()| options)
     }
 
     /// Checks the CA key, the backup store, the certificates and the binaries, and adds the
@@ -347,8 +350,8 @@ impl Reporter {
         })
     }
 
-    fn log(&mut self, problems: &[String]) {
-        if self.logged.replace(problems.to_vec()).as_deref() == Some(problems) {
+    fn log_changed_problems(&mut self, problems: &[String]) {
+        if self.logged_problems.replace(problems.to_vec()).as_deref() == Some(problems) {
             return;
         }
         for problem in problems {

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::credentials::service_account;
 use super::supervisor::Supervisor;
 use super::{StartError, masters};
-use crate::adapters::mesos::adoption::{LostState, ServiceFinder, StartupAborted};
+use crate::adapters::mesos::adoption::{ServiceFinder, StartupAborted, StateRecovery};
 use crate::adapters::mesos::fetch_errors::FetchErrors;
 use crate::adapters::mesos::witness::Witness;
 use crate::adapters::mesos::{agents, fetch_errors, framework, role, task_list};
@@ -29,7 +29,7 @@ pub(super) struct Subscriber {
     pub(super) credential: Option<Credential>,
     /// The URL of the web UI, to which Mesos links.
     pub(super) web_url: String,
-    pub(super) lost_state: watch::Receiver<LostState>,
+    pub(super) lost_state: watch::Receiver<StateRecovery>,
     pub(super) fetch_errors: watch::Sender<FetchErrors>,
     /// Cancelling this token ends the Mesos session.
     pub(super) unsubscribe: CancellationToken,
@@ -45,7 +45,7 @@ impl Subscriber {
         jobs: mpsc::Receiver<MesosJob>,
         supervisor: &Supervisor,
     ) -> Result<(), StartError> {
-        let access = self.access(api, supervisor).await?;
+        let access = self.mesos_access(api, supervisor).await?;
         let operator_client = || OperatorClient::new(self.masters.clone(), &access);
         // This cannot fail, because `api.master` is set only here.
         let _ = api.master.set(operator_client()?);
@@ -58,10 +58,10 @@ impl Subscriber {
 
         let framework = framework::framework_info(&api.options, &model.state);
         let finder = ServiceFinder {
-            witness: Witness::of(self.session_config(framework, access.clone())),
+            witness: Witness::for_service(self.session_config(framework, access.clone())),
             master: operator_client()?,
             published: api.published.clone(),
-            facts: api.facts.clone(),
+            facts: api.fact_sender.clone(),
             had_cas: api.options.signer() != Signer::Dcos,
         };
         let (api, state) = (api.clone(), model.state.clone());
@@ -70,19 +70,19 @@ impl Subscriber {
                 Ok(state)
             } else {
                 finder
-                    .find_initial_state(self.lost_state.clone(), &api.members)
+                    .find_initial_state(self.lost_state.clone(), &api.etcd_client)
                     .await
             };
             match state {
                 Ok(state) => self.run_session(&api, &state, access, jobs).await,
                 Err(StartupAborted::Refused(error)) => {
                     let _ = api
-                        .facts
+                        .fact_sender
                         .send(Fact::Session(SessionEvent::Failed { error }))
                         .await;
                     Ok(())
                 }
-                Err(StartupAborted::LoopEnded) => Ok(()),
+                Err(StartupAborted::EventLoopEnded) => Ok(()),
             }
         });
         Ok(())
@@ -90,12 +90,12 @@ impl Subscriber {
 
     /// Returns the credential with which the scheduler authenticates to the masters, and the CAs
     /// with which it verifies them.
-    async fn access(
+    async fn mesos_access(
         &self,
         api: &ApiState,
         supervisor: &Supervisor,
     ) -> Result<Access, StartError> {
-        let account = service_account(&api.options, &api.started.marathon)?;
+        let account = service_account(&api.options, &api.start_options.marathon)?;
         let credential = match (&self.credential, account) {
             (Some(credential), _) => Some(credential.clone()),
             (None, Some(account)) => {
@@ -142,10 +142,10 @@ impl Subscriber {
             effects::send_to_master(
                 handle,
                 jobs,
-                api.facts.clone(),
+                api.fact_sender.clone(),
                 Arc::clone(&api.metrics)
             ),
-            forward_events(session, &api.facts, &self.unsubscribe),
+            forward_events(session, &api.fact_sender, &self.unsubscribe),
         );
         Ok(())
     }
@@ -179,15 +179,19 @@ async fn forward_events(
 async fn watch_agents_and_tasks(
     (master, api, errors): (OperatorClient, ApiState, watch::Sender<FetchErrors>),
 ) {
-    let tasks =
-        task_list::watch_tasks(&master, api.published.clone(), &api.facts, &api.members);
+    let tasks = task_list::watch_tasks(
+        &master,
+        api.published.clone(),
+        &api.fact_sender,
+        &api.etcd_client,
+    );
     let fetches = fetch_errors::watch_fetches(&master, api.published.clone(), &errors);
     let agents = agents::watch_agents(
         master.clone(),
         api.options.service.name.as_str().to_owned(),
         api.agent_list,
         api.published,
-        api.facts.clone(),
+        api.fact_sender.clone(),
     );
     // None of these futures completes before the event loop has ended.
     tokio::select! {

@@ -25,9 +25,9 @@ use crate::cycle::failpoint;
 const RESTART_BACKOFF: Backoff = Backoff::from_secs(1, 60);
 /// How long a restarted task must run before its fault is cleared. Without this delay, monitoring
 /// would miss a task that crashes soon after each start.
-const FAULT_ENDS_AFTER: Duration = Duration::from_secs(30);
+const FAULT_CLEAR_DELAY: Duration = Duration::from_secs(30);
 /// How long a task must run before its backoff is reset to the shortest delay.
-const BACKOFF_ENDS_AFTER: Duration = Duration::from_secs(600);
+const BACKOFF_RESET_DELAY: Duration = Duration::from_secs(600);
 /// How long to wait before a task that has returned counts as failed. Many tasks return when the
 /// event loop ends, which is just before the shutdown begins.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(1);
@@ -156,7 +156,7 @@ impl RestartLoop {
             let started_at = Instant::now();
             let task = failpoint::panic_on_request(self.name, Box::pin(start()));
             let mut task = Box::pin(AssertUnwindSafe(task).catch_unwind());
-            let outcome = match timeout(FAULT_ENDS_AFTER, &mut task).await {
+            let outcome = match timeout(FAULT_CLEAR_DELAY, &mut task).await {
                 Ok(outcome) => outcome,
                 Err(_) => {
                     self.faults
@@ -171,18 +171,18 @@ impl RestartLoop {
             if self.shutdown.is_cancelled() {
                 return;
             }
-            if started_at.elapsed() >= BACKOFF_ENDS_AFTER {
+            if started_at.elapsed() >= BACKOFF_RESET_DELAY {
                 failures = 0;
             }
             failures += 1;
-            self.report(failures);
+            self.report_failure(failures);
             sleep(RESTART_BACKOFF.delay(failures)).await;
         }
     }
 
     /// Logs the task's failure, and records it as a fault. The fault has only the task's name,
     /// because a panic message may contain sensitive data.
-    fn report(&self, failures: u32) {
+    fn report_failure(&self, failures: u32) {
         let name = self.name;
         error!(
             task = name,

@@ -11,7 +11,7 @@ use crate::adapters::store::Store;
 use crate::api::fault_events;
 use crate::api::state_copies::StateControllers;
 use crate::controllers::backups::newest::BackupPositionReporter;
-use crate::controllers::backups::options::{self, OptionsFollower};
+use crate::controllers::backups::options::{self, BackupOptionsWatcher};
 use crate::controllers::backups::proofs::ProofReporter;
 use crate::controllers::backups::reports::BackupReporter;
 use crate::controllers::backups::{comparison, revisions};
@@ -36,28 +36,28 @@ pub(super) fn register_store(supervisor: &Supervisor, store: &Store) {
 /// Spawns the tasks of the backup service, and those that connect it to the planner, the events and
 /// the metrics.
 pub(super) fn register_backups(supervisor: &Supervisor, api: &ApiState) {
-    let (backups, published, facts) = (&api.backups, &api.published, &api.facts);
+    let (backups, published, facts) = (&api.backups, &api.published, &api.fact_sender);
     for (name, task) in BackgroundTask::ALL {
         supervisor.spawn(name, backups, move |backups| backups.run(task));
     }
-    let options_watcher = OptionsFollower {
+    let options_watcher = BackupOptionsWatcher {
         backups: Arc::clone(backups),
         published: published.clone(),
         store: Arc::clone(&api.store),
-        applied: published.borrow().target_id.clone().into(),
+        applied_target: published.borrow().target_id.clone().into(),
     };
     supervisor.spawn(
         "backup-options",
         &Arc::new(options_watcher),
-        OptionsFollower::run,
+        BackupOptionsWatcher::run,
     );
     supervisor.spawn("backup-credentials", backups, options::watch_credentials);
     let reporter = BackupReporter {
         backups: Arc::clone(backups),
-        breaker: api.members.breaker.clone(),
+        breaker: api.etcd_client.breaker.clone(),
         events: Arc::clone(&api.events),
         metrics: Arc::clone(&api.metrics),
-        announced: Default::default(),
+        announced_codes: Default::default(),
     };
     supervisor.spawn("backup-monitor", &Arc::new(reporter), BackupReporter::run);
     let proofs = ProofReporter {
@@ -106,9 +106,9 @@ pub(super) fn register_state(
 /// Spawns the tasks that query the etcd members and report to the event loop.
 pub(super) fn register_members(supervisor: &Supervisor, api: &ApiState) {
     let task_inputs = (
-        api.members.clone(),
+        api.etcd_client.clone(),
         api.published.clone(),
-        api.facts.clone(),
+        api.fact_sender.clone(),
     );
     supervisor.spawn(PROBER_TASK, &task_inputs, |(client, published, facts)| {
         probing::probe_members(client, published, facts)
@@ -139,7 +139,7 @@ pub(super) fn register_members(supervisor: &Supervisor, api: &ApiState) {
             )
         },
     );
-    supervisor.spawn("breaker", &api.members.breaker, Breaker::watch);
+    supervisor.spawn("breaker", &api.etcd_client.breaker, Breaker::watch);
     let (backups, fence) = (Arc::clone(&api.backups), api.store.fence());
     supervisor.spawn(
         "snapshot-comparison",
@@ -158,13 +158,14 @@ pub(super) fn register_members(supervisor: &Supervisor, api: &ApiState) {
         revisions::watch_revisions(Arc::clone(&backups), client, published)
     });
     supervisor.spawn("history", api, |api| {
-        api.history.record(api.published, api.members.tls.clone())
+        api.history
+            .run_sampler(api.published, api.etcd_client.tls.clone())
     });
-    supervisor.spawn("fault-events", api, fault_events::announce);
+    supervisor.spawn("fault-events", api, fault_events::log_component_faults);
 }
 
 pub(super) fn register_statsd(supervisor: &Supervisor, api: &ApiState) {
-    if let Some(address) = api.started.marathon.statsd.clone() {
+    if let Some(address) = api.start_options.marathon.statsd.clone() {
         supervisor.spawn("statsd", api, move |api| {
             statsd::send(address.clone(), api.metrics, api.published)
         });

@@ -26,10 +26,10 @@ const IDENTITY_OPTIONS: [&str; 8] = [
     "service.service_account",
     "scheduler.masters",
     "scheduler.zookeeper",
-    MESOS_CA,
+    MESOS_CA_OPTION,
 ];
 
-const MESOS_CA: &str = "scheduler.mesos_ca";
+const MESOS_CA_OPTION: &str = "scheduler.mesos_ca";
 
 /// The options of a scheduler that is started for an uninstall.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub(crate) struct UninstallOptions {
     pub(crate) loaded: Loaded,
     /// The invalid options among those that identify the service. If there are any, only the
     /// Marathon app is removed.
-    pub(crate) refused_identity: Vec<&'static str>,
+    pub(crate) invalid_identity_options: Vec<&'static str>,
 }
 
 impl UninstallOptions {
@@ -66,7 +66,7 @@ impl UninstallOptions {
         if let Err(error) = masters::authorities(&loaded.options) {
             ignored_errors.push(error.to_string());
             loaded.options.scheduler.mesos_ca = None;
-            invalid_options.push(MESOS_CA);
+            invalid_options.push(MESOS_CA_OPTION);
         }
         let invalid_identity_options = IDENTITY_OPTIONS
             .into_iter()
@@ -80,7 +80,7 @@ impl UninstallOptions {
             }));
         Ok(UninstallOptions {
             loaded,
-            refused_identity: invalid_identity_options,
+            invalid_identity_options,
         })
     }
 }
@@ -152,7 +152,7 @@ mod tests {
         ] {
             let UninstallOptions {
                 loaded,
-                refused_identity,
+                invalid_identity_options: refused_identity,
             } = load(option, value);
             assert_eq!(
                 refused_identity,

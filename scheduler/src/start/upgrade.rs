@@ -29,7 +29,7 @@ pub(super) async fn validate(
     }
     let options = start_options.effective(store)?.options;
     let state_dir = &options.scheduler.state_dir;
-    if let Some(refusal) = store.executors_prevent_upgrade(state_dir).await? {
+    if let Some(refusal) = store.outdated_executors_message(state_dir).await? {
         return Err(StartupError::NotUpgraded(vec![refusal]).into());
     }
 

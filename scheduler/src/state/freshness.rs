@@ -23,9 +23,11 @@ impl Published {
 
     /// Returns the time since the members' health was assessed, or `None` if no probe result has
     /// expired since then.
-    fn expired_age(&self, now: MonotonicTime) -> Option<Duration> {
+    fn age_if_expired(&self, now: MonotonicTime) -> Option<Duration> {
         let age = now.since(self.assessed_at?);
-        health::expired(&self.model, age).next().map(|_| age)
+        health::pods_with_expired_probes(&self.model, age)
+            .next()
+            .map(|_| age)
     }
 
     fn awaits_probes(&self, now: MonotonicTime) -> bool {
@@ -36,7 +38,7 @@ impl Published {
         }
         let mut pods = self.members.keys();
         pods.any(|pod| member_status::awaits_first_probe(&self.model, *pod))
-            || self.expired_age(now).is_some()
+            || self.age_if_expired(now).is_some()
     }
 }
 
@@ -44,7 +46,7 @@ impl Published {
 /// expired is unknown.
 pub(crate) fn current(receiver: &PublishedReceiver) -> Arc<Published> {
     let latest = Arc::clone(&receiver.borrow());
-    expire(latest, clock::monotonic_time())
+    expire_stale_health(latest, clock::monotonic_time())
 }
 
 /// Waits, for at most 10 s, until each member has been probed since the scheduler started or
@@ -56,8 +58,8 @@ pub(crate) async fn wait_for_probes(receiver: &PublishedReceiver) {
     drop(tokio::time::timeout(member_status::FIRST_PROBE_TIMEOUT, probed).await);
 }
 
-fn expire(latest: Arc<Published>, now: MonotonicTime) -> Arc<Published> {
-    let Some(assessment_age) = latest.expired_age(now) else {
+fn expire_stale_health(latest: Arc<Published>, now: MonotonicTime) -> Arc<Published> {
+    let Some(assessment_age) = latest.age_if_expired(now) else {
         return latest;
     };
     Arc::new(latest.with_facts(SchedulerFacts {
@@ -92,7 +94,7 @@ mod tests {
             |seconds| MonotonicTime::new(model.clock, Duration::from_secs(seconds));
         let published = publish(&model, after(0));
         assert_eq!(
-            expire(Arc::clone(&published), after(5))
+            expire_stale_health(Arc::clone(&published), after(5))
                 .status
                 .health
                 .healthy
@@ -100,7 +102,7 @@ mod tests {
             3
         );
 
-        let stale = expire(published, after(11));
+        let stale = expire_stale_health(published, after(11));
         assert_eq!(
             (
                 stale.status.health.healthy.len(),
@@ -115,7 +117,7 @@ mod tests {
                 .health
                 .serving
                 .values()
-                .all(|serving| matches!(serving, Serving::NotKnown(_)))
+                .all(|serving| matches!(serving, Serving::Unknown(_)))
         );
         assert_eq!(stale.status.verdict, Verdict::Degraded);
     }

@@ -237,7 +237,7 @@ impl Published {
                 .slots()
                 .names()
                 .filter_map(|pod| {
-                    let room = restore::disk_space::available(model, pod)?;
+                    let room = restore::disk_space::available_space(model, pod)?;
                     Some((
                         pod,
                         DiskRoom {
@@ -248,7 +248,7 @@ impl Published {
                 })
                 .collect(),
             transfers: model.seen_by_slot(|seen| {
-                let (_, report) = seen.volume.as_ref()?;
+                let (_, report) = seen.volume_report.as_ref()?;
                 report.stage.iter().chain(&report.export).find_map(|job| {
                     match job.state {
                         JobState::Transferring { percent } => Some(percent),
@@ -262,7 +262,7 @@ impl Published {
             restart_order: etcd_planner::restart_order(model),
             agents: agents_in_use(model),
             unknown_reservations: model.observed.unknown_reservations.clone(),
-            staging: restore::staging::capacity(model),
+            staging: restore::staging::max_backup_bytes(model),
             volumes: volumes::rows(model),
             needs_task_list: etcd_planner::needs_task_list(model),
         }

@@ -27,7 +27,7 @@ use etcd_launch::SlotName;
 use etcd_planner::model::offer::ReservationId;
 use etcd_planner::{Effect, PersistedState, ReleaseReason, Timestamp};
 use narrator::Narrator;
-use requests::Requests;
+use requests::OpenRequests;
 use sentences::Detail;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
@@ -363,7 +363,7 @@ impl Follower {
 pub(crate) struct Journal {
     log: Arc<EventLog>,
     narrator: Narrator,
-    requests: Requests,
+    requests: OpenRequests,
     /// The reservations whose destruction has had its event. Mesos may refuse it many times.
     destroyed: BTreeSet<ReservationId>,
 }
@@ -372,7 +372,7 @@ impl Journal {
     /// Writes to this log, whose newest event is the start of the scheduler.
     pub(crate) fn new(log: Arc<EventLog>) -> Self {
         // A start asks for its options. On DC/OS, each update comes so.
-        let mut requests = Requests::default();
+        let mut requests = OpenRequests::default();
         if let Some(start) = log.after(None, 0).newest {
             requests.begin(start, None);
         }

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::adapters::members::client;
-use crate::adapters::members::metrics_page::{self, Total};
+use crate::adapters::members::metrics_page::{self, HistogramTotals};
 use crate::adapters::members::probing::running_members;
 use crate::adapters::members::tls::MemberTls;
 use crate::state::published::{Published, PublishedReceiver};
@@ -55,18 +55,21 @@ pub(crate) struct Sample {
 pub(crate) struct History {
     samples: Mutex<VecDeque<Sample>>,
     /// The number and total duration of each member's WAL fsyncs between the last two samples.
-    written: Mutex<MemberCounters>,
+    recent_fsyncs: Mutex<MemberCounters>,
     /// The lowest number of healthy voters since the last sample. `None` until all members have
     /// been probed.
     fewest_healthy: Mutex<Option<u32>>,
 }
 
 /// One cumulative counter for each member, or its growth between two polls.
-type MemberCounters = BTreeMap<SlotName, Total>;
+type MemberCounters = BTreeMap<SlotName, HistogramTotals>;
 
 impl History {
     /// Creates a history that continues the samples of the previous scheduler.
-    pub(super) fn continuing(mut samples: Vec<Sample>, now: Timestamp) -> Self {
+    pub(super) fn from_previous_samples(
+        mut samples: Vec<Sample>,
+        now: Timestamp,
+    ) -> Self {
         // Drop samples from the future, since the previous scheduler's host may have had a
         // different clock.
         samples.retain(|sample| sample.at < now);
@@ -84,9 +87,9 @@ impl History {
 
     /// Returns all samples, oldest first, followed by a sample of the current state `now`. A drop
     /// in healthy voters since the last regular sample gets an extra sample.
-    pub(crate) fn up_to(&self, now: &Published) -> Vec<Sample> {
+    pub(crate) fn samples_up_to(&self, now: &Published) -> Vec<Sample> {
         let mut samples = self.all();
-        let (current, fewest) = (sample(now, None), *self.fewest_healthy());
+        let (current, fewest) = (sample_from_state(now, None), *self.fewest_healthy());
         if let Some(healthy) = fewest
             && healthy < current.healthy
         {
@@ -116,15 +119,19 @@ impl History {
                     .all(|(pod, _)| now.probes.contains_key(pod))
         };
         if fewest.is_some() || is_probed() {
-            *fewest = Some(sample(now, None).healthy.min(fewest.unwrap_or(u32::MAX)));
+            *fewest = Some(
+                sample_from_state(now, None)
+                    .healthy
+                    .min(fewest.unwrap_or(u32::MAX)),
+            );
         }
     }
 
     /// Returns the pod's mean WAL fsync time between the last two samples, or `None` unless its
     /// disk counts as slow.
     pub(crate) fn slow_write_ms(&self, pod: SlotName) -> Option<u64> {
-        let fsyncs = self.written.lock();
-        let Total { sum, count } = *fsyncs.get(&pod)?;
+        let fsyncs = self.recent_fsyncs.lock();
+        let HistogramTotals { sum, count } = *fsyncs.get(&pod)?;
         let mean = sum / count;
         (mean >= SLOW_FSYNC_SECONDS && sum >= MIN_TOTAL_FSYNC_SECONDS)
             .then_some((mean * 1e3) as u64)
@@ -137,7 +144,7 @@ impl History {
         fsyncs: MemberCounters,
         requests_per_s: Option<u32>,
     ) {
-        let current = sample(now, slowest_fsync_us(&fsyncs));
+        let current = sample_from_state(now, slowest_fsync_us(&fsyncs));
         let fewest = self
             .fewest_healthy()
             .as_mut()
@@ -147,7 +154,7 @@ impl History {
             healthy: current.healthy.min(fewest.unwrap_or(u32::MAX)),
             ..current
         });
-        *self.written.lock() = fsyncs;
+        *self.recent_fsyncs.lock() = fsyncs;
     }
 
     fn push_sample(&self, sample: Sample) {
@@ -159,7 +166,7 @@ impl History {
     }
 
     /// Takes samples for as long as the event loop runs.
-    pub(crate) async fn record(
+    pub(crate) async fn run_sampler(
         self: Arc<Self>,
         published: PublishedReceiver,
         tls: MemberTls,
@@ -178,7 +185,7 @@ impl History {
         while published.has_changed().is_ok() {
             let now = freshness::current(&published);
             if self.has_probe_results(&now) {
-                let totals = totals(&now, tls).await;
+                let totals = fetch_counters(&now, tls).await;
                 let (writes, requests) = &previous_totals;
                 self.record_sample(
                     &now,
@@ -201,19 +208,22 @@ fn rate(requests: &MemberCounters) -> Option<u32> {
 /// Fetches two cumulative counters from each running member: its WAL fsyncs, and its requests. For
 /// the requests, `count` holds the current time in seconds, so that a difference of `sum` divided
 /// by a difference of `count` is a rate.
-async fn totals(
+async fn fetch_counters(
     published: &Published,
     tls: &MemberTls,
 ) -> (MemberCounters, MemberCounters) {
     let members = running_members(published).into_iter();
     let fetches = members.map(|(pod, url)| async move {
         let metrics = client::metrics(tls, &url, METRICS_TIMEOUT).await?;
-        let requests = Total {
-            sum: metrics_page::requests(&metrics),
+        let requests = HistogramTotals {
+            sum: metrics_page::kv_request_count(&metrics),
             count: clock::now().0 as f64 / 1e3,
         };
         Some((
-            (pod, metrics_page::total(&metrics, WAL_FSYNC_METRIC)?),
+            (
+                pod,
+                metrics_page::histogram_totals(&metrics, WAL_FSYNC_METRIC)?,
+            ),
             (pod, requests),
         ))
     });
@@ -227,7 +237,7 @@ fn counter_deltas(before: &MemberCounters, now: &MemberCounters) -> MemberCounte
         let before = before.get(pod)?;
         let (sum, count) = (now.sum - before.sum, now.count - before.count);
         // A negative difference means that the member has restarted, which resets its counters.
-        (count > 0.0 && sum >= 0.0).then_some((*pod, Total { sum, count }))
+        (count > 0.0 && sum >= 0.0).then_some((*pod, HistogramTotals { sum, count }))
     });
     deltas.collect()
 }
@@ -248,7 +258,7 @@ pub(crate) fn largest_database(published: &Published) -> u64 {
     sizes.max().unwrap_or_default()
 }
 
-fn sample(published: &Published, log_write_us: Option<u32>) -> Sample {
+fn sample_from_state(published: &Published, log_write_us: Option<u32>) -> Sample {
     Sample {
         at: published.at,
         healthy: u32::try_from(published.status.health.healthy.len()).unwrap_or(u32::MAX),
@@ -275,7 +285,7 @@ mod tests {
         let history = History::default();
         let healthy_counts = || {
             history
-                .up_to(&up)
+                .samples_up_to(&up)
                 .iter()
                 .map(|sample| sample.healthy)
                 .collect::<Vec<_>>()
@@ -298,9 +308,10 @@ mod tests {
         let published = samples::published(&samples::healthy_model());
         let history = History::default();
         for number in 0..MAX_SAMPLES + 2 {
-            history.push_sample(sample(&published, u32::try_from(number).ok()));
+            history
+                .push_sample(sample_from_state(&published, u32::try_from(number).ok()));
         }
-        let samples = history.up_to(&published);
+        let samples = history.samples_up_to(&published);
         assert_eq!(samples.len(), MAX_SAMPLES + 1);
         assert_eq!(samples[0].log_write_us, Some(2));
         assert_eq!((samples[0].healthy, samples[0].database_bytes), (3, 20_480));
@@ -309,7 +320,9 @@ mod tests {
     #[test]
     fn the_slowest_member_counts() {
         let totals = |all: &[(f64, f64)]| {
-            let totals = all.iter().map(|&(sum, count)| Total { sum, count });
+            let totals = all
+                .iter()
+                .map(|&(sum, count)| HistogramTotals { sum, count });
             (0..).map(SlotName::of).zip(totals).collect()
         };
         let before = totals(&[(1.0, 100.0), (1.0, 100.0), (9.0, 900.0)]);

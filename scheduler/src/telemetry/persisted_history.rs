@@ -85,7 +85,7 @@ impl PersistedHistory {
         now: Timestamp,
     ) -> (Arc<EventLog>, Arc<History>) {
         let events = EventLog::continuing(self.events, self.whole_from, version, now);
-        let history = History::continuing(self.samples, now);
+        let history = History::from_previous_samples(self.samples, now);
         (Arc::new(events), Arc::new(history))
     }
 
@@ -233,7 +233,7 @@ mod tests {
         }
     }
 
-    fn past(events: u64, why: impl Fn(u64) -> String) -> PersistedHistory {
+    fn full_day_history(events: u64, why: impl Fn(u64) -> String) -> PersistedHistory {
         PersistedHistory {
             format: FORMAT,
             whole_from: Some(7),
@@ -245,7 +245,7 @@ mod tests {
 
     #[test]
     fn a_full_day_is_small() {
-        let history = past(EVENTS_KEPT as u64, |_| {
+        let history = full_day_history(EVENTS_KEPT as u64, |_| {
             "an operator asked for it".to_owned()
         });
         let json = serde_json::to_vec(&history).unwrap();
@@ -270,7 +270,7 @@ mod tests {
             let words = (0..100).map(|word| format!("{:x}", noise(number * 100 + word)));
             words.collect::<String>()
         };
-        let packed = past(1000, long).compress().unwrap();
+        let packed = full_day_history(1000, long).compress().unwrap();
         assert!(packed.len() <= HISTORY_LIMIT_BYTES, "{}", packed.len());
         let read = PersistedHistory::decompress(&packed).unwrap();
         assert_eq!(read.events.len(), 500);
@@ -312,7 +312,7 @@ mod tests {
             events.after(None, EVENTS_KEPT).events.len()
         };
         assert_eq!(events(None).await, 1);
-        let good = past(3, |_| String::new()).compress().unwrap();
+        let good = full_day_history(3, |_| String::new()).compress().unwrap();
         assert_eq!(events(Some(&good)).await, 4);
         assert_eq!(events(Some(b"no archive")).await, 1);
         let text = |text: &str| zstd::bulk::compress(text.as_bytes(), 0).unwrap();

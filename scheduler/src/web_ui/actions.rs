@@ -15,7 +15,7 @@ use super::document::{Location, PageLayout};
 use super::quantities::{copyable, with_code};
 use super::restore_preview;
 use crate::api::access::judge_scope;
-use crate::api::doctor::CLI;
+use crate::api::doctor::CLI_NAME;
 use crate::api::refusal::{Refusal, Refused};
 use crate::api::{ApiState, Authorized, asking, backup_previews, backups, commands};
 use crate::state::commands::{Actor, Command};
@@ -53,7 +53,7 @@ pub(super) struct Preview {
 }
 
 impl Preview {
-    pub(super) fn of(result: Result<Vec<String>, String>) -> Self {
+    pub(super) fn without_details(result: Result<Vec<String>, String>) -> Self {
         Preview {
             result,
             details: Html::default(),
@@ -74,7 +74,7 @@ fn command_lines(action: &Action, text: &str) -> Html {
     };
     html! {
         @for flag in cli.flags.iter().filter(is_mentioned) {
-            p { "With the CLI: " (copyable(&format!("{CLI} {} {flag}", cli.command))) }
+            p { "With the CLI: " (copyable(&format!("{CLI_NAME} {} {flag}", cli.command))) }
         }
     }
 }
@@ -112,13 +112,13 @@ pub(super) async fn show_preview(
         }
         Some(command) => {
             let remarks = asking::preview(&state, actor, command.clone()).await;
-            Preview::of(
+            Preview::without_details(
                 remarks
                     .map(Vec::from_iter)
                     .map_err(|refusal| refusal.to_string()),
             )
         }
-        None => Preview::of(Ok(backup_previews::notes_of_new_backup(&state))),
+        None => Preview::without_details(Ok(backup_previews::new_backup_notes(&state))),
     };
     let content = html! {
         h1 { (action.title) }
@@ -188,6 +188,6 @@ pub(super) async fn submit(
     };
     match result {
         Ok(()) => (StatusCode::SEE_OTHER, [(header::LOCATION, "./")]).into_response(),
-        Err(refused) => Location::default().explain(refused).await,
+        Err(refused) => Location::default().refusal_page(refused).await,
     }
 }

@@ -7,12 +7,12 @@ use etcd_api::backups::{Backup, BackupOverview, BackupState};
 use etcd_api::requests::Scope;
 use etcd_api::requests::backups::DownloadBackup;
 use etcd_api::requests::web_ui::{BackupsPage, DownloadInBrowser};
-use etcd_backup::catalog::utc;
+use etcd_backup::catalog::format_utc;
 use maud::{Html, html};
 
 use super::actions::button;
 use super::document::{Location, PageLayout};
-use super::quantities::{bytes, since, timestamp};
+use super::quantities::{bytes, format_elapsed, timestamp};
 use crate::api::backups::archive;
 use crate::api::{ApiState, Authorized};
 use crate::state::clock;
@@ -26,7 +26,7 @@ pub(super) async fn download(
     let request = DownloadBackup { id, format: None };
     match archive(&state, request, version, &headers).await {
         Ok(response) => response,
-        Err(refused) => Location::of_download().explain(refused).await,
+        Err(refused) => Location::of_download().refusal_page(refused).await,
     }
 }
 
@@ -67,7 +67,7 @@ fn table(overview: &BackupOverview, scope: Scope, now: u64) -> Html {
                 None => "None is scheduled.",
             }
         }
-        @for sentence in overview.describe_pins(utc) { p.faint { (sentence) } }
+        @for sentence in overview.describe_pins(format_utc) { p.faint { (sentence) } }
         @for note in &list.notes { p.faint { (note) } }
         (super::timeline::render(list, now))
         @if !list.recoverable.is_empty() {
@@ -113,7 +113,7 @@ fn row(backup: &Backup, scope: Scope, now: u64) -> Html {
                 h2 { (backup.id) }
                 p {
                     span class={ "mark " (css_class) } { (state_label) } " "
-                    (since(backup.begun_at_ms, now)) " ago, "
+                    (format_elapsed(backup.begun_at_ms, now)) " ago, "
                     @if backup.database_bytes < 1 << 20 { "under 1 MB" } @else { (bytes(backup.database_bytes)) }
                     @if let Some(keys) = backup.content.as_ref().and_then(|it| it.keys) { ", " (keys) @if keys == 1 { " key" } @else { " keys" } }
                     ", by " (backup.by)

@@ -1,6 +1,6 @@
 //! What each button of the web UI does, and how it is explained.
 
-use etcd_api::backup_id::{self, UNLEASED, UserChoice};
+use etcd_api::backup_id::{self, UNLEASED_SUFFIX, UserChoice};
 use etcd_api::requests::agents::DrainAgent;
 use etcd_api::requests::backups::CreateBackup;
 use etcd_api::requests::plan_starts::{Defragment, PlanStart, Restore};
@@ -14,12 +14,12 @@ use etcd_conditions::Pod;
 use etcd_planner::model::offer::Hostname;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::model::state::NewPlace;
+use etcd_planner::model::state::ReplaceLocation;
 
 use crate::api::plan_starts;
 use crate::state::commands::Command;
 
-const DELETES_OLD_MEMBER: &str =
+const OLD_MEMBER_DELETION_RISK: &str =
     "The data of the old member is deleted once the new member votes.";
 
 const RESTORE_FLAGS: &[&str] = &[
@@ -66,18 +66,18 @@ impl Action {
             .with_flags(format!("pod restart {object}"), &["--force"]),
             "replace" => Self::from_request::<ReplacePod>(
                 format!("Replace {object}"),
-                Command::replace(pod()?, NewPlace::Any),
+                Command::replace(pod()?, ReplaceLocation::Any),
             )
             .with_flags(
                 format!("pod replace {object}"),
                 &["--to HOST", "--force", "--in-place"],
             )
-            .with_risk(DELETES_OLD_MEMBER),
+            .with_risk(OLD_MEMBER_DELETION_RISK),
             "reset" => Self::from_request::<ResetPod>(
                 format!("Reset {object}"),
-                Command::replace(pod()?, NewPlace::InPlace),
+                Command::replace(pod()?, ReplaceLocation::InPlace),
             )
-            .with_risk(DELETES_OLD_MEMBER),
+            .with_risk(OLD_MEMBER_DELETION_RISK),
             "keep" => Self::from_request::<CancelReplacement>(
                 format!("Keep the old member of {object}"),
                 Command::CancelReplace { pod: pod()? },
@@ -95,24 +95,29 @@ impl Action {
                     host: Hostname(target?),
                 };
                 Self::from_request::<DrainAgent>(format!("Drain agent {object}"), command)
-                    .with_risk(DELETES_OLD_MEMBER)
+                    .with_risk(OLD_MEMBER_DELETION_RISK)
             }
             "start" if object == PlanName::RollingRestart.as_str() => {
-                Self::of_plan("Start", PlanVerb::Start, object, "Restart all members.")?
+                Self::from_plan_verb(
+                    "Start",
+                    PlanVerb::Start,
+                    object,
+                    "Restart all members.",
+                )?
             }
-            "start" => Self::of_plan(
+            "start" => Self::from_plan_verb(
                 "Start",
                 PlanVerb::Start,
                 object,
                 "Start a plan. A complete plan starts again.",
             )?,
-            "interrupt" => Self::of_plan(
+            "interrupt" => Self::from_plan_verb(
                 "Pause",
                 PlanVerb::Interrupt,
                 object,
                 "Pause a plan, a phase or a step. Steps that have begun are finished.",
             )?,
-            "continue" => Self::of_plan(
+            "continue" => Self::from_plan_verb(
                 "Continue",
                 PlanVerb::Continue,
                 object,
@@ -182,7 +187,7 @@ impl Action {
         }
     }
 
-    fn of_plan(
+    fn from_plan_verb(
         label: &str,
         verb: PlanVerb,
         plan: &str,
@@ -218,7 +223,7 @@ impl Action {
 fn restore_command(request: &str) -> String {
     let (id, users) = backup_id::split_user_choice(request);
     let (id, with_leased) = backup_id::split_with_leased(id);
-    let mut command = match id.strip_suffix(UNLEASED) {
+    let mut command = match id.strip_suffix(UNLEASED_SUFFIX) {
         Some(id) => format!("restore {id} --drop-leased-keys"),
         None if with_leased => format!("restore {id} --with-leased"),
         None => format!("restore {id}"),

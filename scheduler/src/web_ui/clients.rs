@@ -16,7 +16,7 @@ pub(super) fn endpoints(state: &ApiState, published: &Published) -> Html {
         .values()
         .all(|it| published.client_scheme(it) == "https");
     let scheme = if has_tls { "https" } else { "http" };
-    let stable_endpoint = match state.started.marathon.app {
+    let stable_endpoint = match state.start_options.marathon.app {
         Some(_) => ("VIP", vec![endpoint.vip]),
         None => ("Mesos-DNS", endpoint.mesos_dns),
     };

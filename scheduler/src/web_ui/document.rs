@@ -138,7 +138,7 @@ pub(crate) struct Location {
 impl Location {
     /// Returns the location of a request. After a submitted form, signing in returns to the
     /// overview, because a redirect cannot repeat the submission.
-    pub(crate) fn of(method: &Method, uri: &Uri) -> Self {
+    pub(crate) fn from_request(method: &Method, uri: &Uri) -> Self {
         let path = uri.path_and_query().map_or("", PathAndQuery::as_str);
         match path.strip_prefix(super::PATH) {
             Some(page) if page.starts_with("download/") => Location::of_download(),
@@ -158,7 +158,7 @@ impl Location {
     }
 
     /// Renders an API refusal as an error page.
-    pub(super) async fn explain(&self, refused: Refused) -> Response {
+    pub(super) async fn refusal_page(&self, refused: Refused) -> Response {
         let (status, message) = refused.in_text().await;
         error_page_at(self, &message, status.into_response())
     }
@@ -204,7 +204,7 @@ pub(crate) fn error_page_at(
     response
 }
 
-pub(super) async fn file(
+pub(super) async fn serve_static_file(
     Authorized(GetPageFile { file: name }): Authorized<GetPageFile>,
     request_headers: HeaderMap,
 ) -> Response {

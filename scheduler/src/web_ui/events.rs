@@ -13,7 +13,7 @@ use etcd_api::{Event, What};
 use maud::{Html, html};
 
 use super::document::PageLayout;
-use super::quantities::{since, timestamp, with_code};
+use super::quantities::{format_elapsed, timestamp, with_code};
 use crate::api::{ApiState, Authorized};
 use crate::telemetry::events::{EVENTS_KEPT, EventLog};
 
@@ -45,11 +45,11 @@ impl EventFilter {
 /// One line of the event list: an event, and the events that it caused, oldest first.
 struct Line<'a> {
     event: &'a Event,
-    led_to: Vec<&'a Event>,
+    caused_events: Vec<&'a Event>,
 }
 
 /// All events that are kept, the newest first.
-pub(super) fn newest(log: &EventLog) -> Vec<Arc<Event>> {
+pub(super) fn newest_first(log: &EventLog) -> Vec<Arc<Event>> {
     let mut events = log.after(None, EVENTS_KEPT).events;
     events.reverse();
     events
@@ -84,7 +84,7 @@ pub(super) async fn show_older(
     let published = state.published();
     let content = html! {
         h1 { "Older events" @if let Some(pod) = &filter.pod { " of " (pod) } }
-        (list(&newest(&state.events), &filter, EVENTS_PER_PAGE, published.at.0))
+        (list(&newest_first(&state.events), &filter, EVENTS_PER_PAGE, published.at.0))
     };
     let layout = PageLayout {
         tab: "./",
@@ -104,11 +104,11 @@ pub(super) fn list(
     max_lines: usize,
     now_ms: u64,
 ) -> Html {
-    let lines = lines(events, filter);
+    let lines = group_into_lines(events, filter);
     let mut count = 0;
     let fits_on_page = |line: &&Line<'_>| {
         let fits_on_page = count < EVENTS_PER_PAGE;
-        count += 1 + line.led_to.len();
+        count += 1 + line.caused_events.len();
         fits_on_page
     };
     let visible_lines: Vec<&Line<'_>> = lines
@@ -140,28 +140,40 @@ pub(super) fn list(
 
 /// Groups events under the requests that caused them. Both `events` and the result are ordered
 /// newest first. An event whose request has dropped out of the log gets a line of its own.
-fn lines<'a>(events: &'a [Arc<Event>], filter: &EventFilter) -> Vec<Line<'a>> {
+fn group_into_lines<'a>(events: &'a [Arc<Event>], filter: &EventFilter) -> Vec<Line<'a>> {
     let mut lines: BTreeMap<u64, Line<'a>> = BTreeMap::new();
     for event in events.iter().rev() {
         match event.follows.and_then(|request| lines.get_mut(&request)) {
-            Some(line) if filter.matches(event) => line.led_to.push(event),
+            Some(line) if filter.matches(event) => line.caused_events.push(event),
             Some(_) => {}
             None => {
                 let led_to = Vec::new();
-                lines.insert(event.sequence, Line { event, led_to });
+                lines.insert(
+                    event.sequence,
+                    Line {
+                        event,
+                        caused_events: led_to,
+                    },
+                );
             }
         }
     }
     let is_wanted = |line: &Line<'_>| {
         filter.before.is_none_or(|it| line.event.sequence < it)
-            && (filter.matches(line.event) || !line.led_to.is_empty())
+            && (filter.matches(line.event) || !line.caused_events.is_empty())
     };
     lines.into_values().rev().filter(is_wanted).collect()
 }
 
 /// Renders one line of the event list. The page's script uses the line's `id` to keep it expanded
 /// when newer lines arrive.
-fn render_line(Line { event, led_to }: &Line<'_>, now_ms: u64) -> Html {
+fn render_line(
+    Line {
+        event,
+        caused_events: led_to,
+    }: &Line<'_>,
+    now_ms: u64,
+) -> Html {
     html! {
         li id={ "event-" (event.sequence) } {
             @match led_to.last() {
@@ -171,7 +183,7 @@ fn render_line(Line { event, led_to }: &Line<'_>, now_ms: u64) -> Html {
                     summary.event {
                         (render_event(event, now_ms, &html! {
                             " " span.mark.idle.opens {
-                                (led_to.len()) " event" (plural) " in " (since(event.at_ms, last.at_ms))
+                                (led_to.len()) " event" (plural) " in " (format_elapsed(event.at_ms, last.at_ms))
                             }
                         }))
                     }

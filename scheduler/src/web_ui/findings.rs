@@ -6,7 +6,7 @@ use maud::{Html, html};
 use super::quantities::{copyable, with_code};
 
 pub(super) fn render(report: &DoctorReport) -> Html {
-    let (serious, total) = (report.serious(), report.findings.len());
+    let (serious, total) = (report.serious_count(), report.findings.len());
     html! {
         details #doctor {
             summary.mark.busy[serious > 0].idle[serious == 0] {

@@ -43,16 +43,18 @@ fn render_line(line: &str) -> Html {
             @if let Some(level) = level { span.mark.busy { (level) } " " }
             (message)
             span.faint.below {
-                @for (name, value) in details { (name) ": " b { (plain(value)) } " " }
+                @for (name, value) in details { (name) ": " b { (plain_text(value)) } " " }
             }
         }
     }
 }
 
-fn plain(value: &Value) -> String {
+fn plain_text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
-        Value::Array(items) => items.iter().map(plain).collect::<Vec<_>>().join(", "),
+        Value::Array(items) => {
+            items.iter().map(plain_text).collect::<Vec<_>>().join(", ")
+        }
         other => other.to_string(),
     }
 }
@@ -62,7 +64,7 @@ mod tests {
     use super::*;
 
     /// Returns the rendered line as plain text, with tags removed and whitespace collapsed.
-    fn read(line: &str) -> String {
+    fn rendered_text(line: &str) -> String {
         let shown = render_line(line).into_string();
         let parts = shown
             .split('<')
@@ -76,10 +78,10 @@ mod tests {
         let slow = r#"{"level":"warn","ts":"2026-01-02T03:04:05.678Z","caller":"wal/wal.go:8",
             "msg":"slow fdatasync","took":"1.2s","urls":["a","<b>"]}"#;
         let expected = "03:04:05 warn slow fdatasync took: 1.2s urls: a, &lt;b&gt;";
-        assert_eq!(read(slow), expected);
+        assert_eq!(rendered_text(slow), expected);
         let abroad = r#"{"level":"info","ts":"2026-01-02T03:04:05+0100","msg":"ready"}"#;
-        assert_eq!(read(abroad), "2026-01-02T03:04:05+0100 ready");
-        assert_eq!(read("panic: no space"), "panic: no space");
-        assert_eq!(read("{cut"), "{cut");
+        assert_eq!(rendered_text(abroad), "2026-01-02T03:04:05+0100 ready");
+        assert_eq!(rendered_text("panic: no space"), "panic: no space");
+        assert_eq!(rendered_text("{cut"), "{cut");
     }
 }

@@ -47,7 +47,7 @@ pub(super) fn render(
         @if !without_agent.is_empty() {
             @if !zones.is_empty() { h3 { "Without an agent" } }
             ul.agents {
-                @for pod in without_agent { li { (card(published, status, pod)) } }
+                @for pod in without_agent { li { (pod_card(published, status, pod)) } }
             }
         }
     }
@@ -93,7 +93,7 @@ fn render_agent(
                 p { "Maintenance from " (timestamp(from, status.at_ms)) }
             }
             @for pod in status.pods.iter().filter(is_on_agent) {
-                (card(published, status, pod))
+                (pod_card(published, status, pod))
             }
             @for volume in &agent.volumes {
                 @if let Some(why) = &volume.kept_because {
@@ -127,7 +127,7 @@ pub(super) fn role(pod: &PodStatus) -> &'static str {
 }
 
 /// Returns the CSS class and the label for the pod's health.
-fn health_of(pod: &PodStatus) -> (&'static str, &'static str) {
+fn health_class_and_label(pod: &PodStatus) -> (&'static str, &'static str) {
     match pod.role {
         _ if pod.healthy && !pod.alarms.is_empty() => ("bad", "refuses writes"),
         _ if pod.healthy => ("good", "healthy"),
@@ -139,8 +139,8 @@ fn health_of(pod: &PodStatus) -> (&'static str, &'static str) {
 }
 
 /// Renders the pod's health as a coloured label, whose text is clear without the colour.
-pub(super) fn health(pod: &PodStatus) -> Html {
-    let (css_class, label) = health_of(pod);
+pub(super) fn health_badge(pod: &PodStatus) -> Html {
+    let (css_class, label) = health_class_and_label(pod);
     html! { span class={ "mark " (css_class) } { (label) } }
 }
 
@@ -162,8 +162,8 @@ pub(super) fn certificate_days(published: &Published, pod: &PodStatus) -> Option
     own.map(|(.., days)| days).min()
 }
 
-fn card(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Html {
-    let (css_class, _) = health_of(pod);
+fn pod_card(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Html {
+    let (css_class, _) = health_class_and_label(pod);
     let why = pod.waiting.as_ref().and_then(|waiting| {
         unlisted_reason(
             &published.status.conditions,
@@ -175,13 +175,13 @@ fn card(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Html 
     html! {
         article class={ "member " (css_class) } {
             h4 { a href={ "pod?name=" (pod.name) } { (pod.name) } }
-            p { (role(pod)) " " (health(pod)) }
+            p { (role(pod)) " " (health_badge(pod)) }
             @if let Some(why) = why { p.why { (why) } }
             dl {
                 @if let Some(version) = &pod.etcd_version { dt { "etcd" } dd { (version) } }
                 @if let Some(size) = pod.db_size_bytes {
                     dt { "Database" }
-                    dd { (database(size, pod.db_quota_bytes)) }
+                    dd { (database_size_bar(size, pod.db_quota_bytes)) }
                 }
                 @if let Some(lag) = lag(status, pod) { dt { "Log" } dd { (lag) } }
                 @if let Some(days) = certificate_days(published, pod) {
@@ -193,7 +193,7 @@ fn card(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Html 
 }
 
 /// Renders a database size, with a bar that shows its share of the quota.
-pub(super) fn database(size: u64, quota: Option<u64>) -> Html {
+pub(super) fn database_size_bar(size: u64, quota: Option<u64>) -> Html {
     let quota = quota.filter(|quota| *quota > 0);
     let share = quota.map(|quota| (size.saturating_mul(100) / quota).min(100));
     html! {

@@ -78,7 +78,7 @@ pub(crate) fn routes() -> Routes {
         .add(actions::submit)
         .add(session::sign_in)
         .add(session::sign_out)
-        .add(document::file)
+        .add(document::serve_static_file)
 }
 
 /// Redirects to the web UI, because Mesos and DC/OS link to the scheduler's address without a path.
@@ -90,7 +90,7 @@ async fn redirect_to_web_ui(
     _: Authorized<OpenWebUi>,
     State(state): State<ApiState>,
 ) -> impl IntoResponse {
-    let is_on_dcos = state.started.marathon.app.is_some();
+    let is_on_dcos = state.start_options.marathon.app.is_some();
     let location = if is_on_dcos { "/page/" } else { "page/" };
     (StatusCode::SEE_OTHER, [(header::LOCATION, location)])
 }

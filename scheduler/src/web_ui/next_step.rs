@@ -3,14 +3,14 @@
 
 use etcd_api::requests::Scope;
 use etcd_conditions::{
-    Action, Candidate, Code, Condition, PlanCommand, Subject, accepted,
+    Action, Candidate, Code, Condition, PlanCommand, Subject, accepted_remedies,
 };
 use etcd_planner::model::overrides::PlanName;
 use maud::{Html, html};
 
 use super::actions::button;
 use super::buttons;
-use super::remedies::Remedies;
+use super::remedies::RemedyRenderer;
 
 /// The plans that get no one-click "Continue" button as the next step, because continuing them can
 /// lock out clients or delete a volume.
@@ -31,10 +31,10 @@ pub(super) fn is_headline(condition: &Condition) -> bool {
 /// cause is not repeated, since it is in the headline or in the list of conditions.
 pub(super) fn render(
     condition: &Condition,
-    rendered_remedies: &mut Remedies,
+    rendered_remedies: &mut RemedyRenderer,
     scope: Scope,
 ) -> Html {
-    let remedies = accepted(&condition.remedies);
+    let remedies = accepted_remedies(&condition.remedies);
     let actions = remedies.iter().flat_map(|remedy| &remedy.actions);
     html! {
         div #next-step.next {
@@ -126,7 +126,10 @@ mod tests {
                 },
                 Some("\"pod?name=etcd-1#log\""),
             ),
-            (Action::set(&[("node.mem", "512")]), Some("\"options\"")),
+            (
+                Action::set_options(&[("node.mem", "512")]),
+                Some("\"options\""),
+            ),
             (
                 Action::ShowLogs {
                     pod,

@@ -10,7 +10,7 @@ use crate::api::{ApiState, operations};
 use crate::state::published::Published;
 
 /// The overview shows this many results. `operation list` has the earlier ones.
-const NEWEST_RESULTS: usize = 5;
+const MAX_RESULTS_SHOWN: usize = 5;
 
 /// A result stays on the overview for a day, so that the next shift still sees it.
 const RESULT_SHOWN_FOR_MS: u64 = 24 * 3600 * 1000;
@@ -25,8 +25,14 @@ pub(super) struct Operations {
 }
 
 impl Operations {
-    pub(super) fn of(state: &ApiState, published: &Published, scope: Scope) -> Self {
-        let all = operations::all(state, published, scope).into_iter().rev();
+    pub(super) fn collect_recent(
+        state: &ApiState,
+        published: &Published,
+        scope: Scope,
+    ) -> Self {
+        let all = operations::describe_all(state, published, scope)
+            .into_iter()
+            .rev();
         let (running, mut ended): (Vec<_>, Vec<_>) =
             all.partition(|operation| operation.state == OperationState::Running);
         ended.retain(|operation| {
@@ -34,7 +40,7 @@ impl Operations {
             published.at.0.saturating_sub(ended_at) < RESULT_SHOWN_FOR_MS
         });
         ended.sort_by_key(|operation| std::cmp::Reverse(operation.ended_at_ms));
-        ended.truncate(NEWEST_RESULTS);
+        ended.truncate(MAX_RESULTS_SHOWN);
         let backup = state.backups.facts().attempt.filter(|backup| {
             backup.state == BackupState::Running
                 && !running

@@ -8,10 +8,10 @@ use maud::{Html, html};
 use super::quantities::with_code;
 
 /// The hidden field with the ID of the target whose options the form shows.
-pub(super) const SHOWN_TARGET: &str = "shown";
+pub(super) const SHOWN_TARGET_FIELD: &str = "shown";
 
 const SECTIONS: [&str; 4] = ["service", "node", "etcd", "backup"];
-const ONLY_AT_START: &str = "the scheduler reads this option only when it starts";
+const STARTUP_ONLY_REASON: &str = "the scheduler reads this option only when it starts";
 
 /// The values of a submitted form that is shown again, with the validation errors in them.
 #[derive(Default)]
@@ -41,12 +41,12 @@ fn read_only_reason(row: &OptionRow) -> Option<&'static str> {
         _ if row.is_etcd_source() || row.name == "backup.credentials" => {
             Some("change it with the CLI")
         }
-        _ => row.change.only_at_start.then_some(ONLY_AT_START),
+        _ => row.change.only_at_start.then_some(STARTUP_ONLY_REASON),
     }
 }
 
 /// Returns the options that can be changed with the form.
-pub(super) fn changeable() -> impl Iterator<Item = &'static OptionRow> {
+pub(super) fn changeable_options() -> impl Iterator<Item = &'static OptionRow> {
     option_table().filter(|row| read_only_reason(row).is_none())
 }
 
@@ -72,7 +72,7 @@ pub(super) fn render(
     html! {
         (error_summary(&submitted.errors))
         form method="post" action="options" {
-            input type="hidden" name=(SHOWN_TARGET) value=(target_id.0);
+            input type="hidden" name=(SHOWN_TARGET_FIELD) value=(target_id.0);
             fieldset disabled[!may_change] {
                 legend.skip { "Options" }
                 @for name in SECTIONS { (section(name, current, submitted)) }

@@ -16,24 +16,26 @@ use maud::{Html, html};
 use serde_json::json;
 
 use super::document::{Location, PageLayout};
-use super::option_form::{self, SHOWN_TARGET, SubmittedForm, changeable, field_text};
+use super::option_form::{
+    self, SHOWN_TARGET_FIELD, SubmittedForm, changeable_options, field_text,
+};
 use crate::api::configurations::cancel::previous_options;
 use crate::api::configurations::options::stored_options;
-use crate::api::configurations::update::{Requested, UpdateRequest, update};
+use crate::api::configurations::update::{RequestedOptions, UpdateRequest, update};
 use crate::api::refusal::Refused;
 use crate::api::{ApiState, Authorized};
 use crate::state::commands::Actor;
 
 /// Field names of the confirmation form. They cannot clash with option names, which contain a dot.
-const CHANGES: &str = "changes";
-const TARGET: &str = "target";
-/// The field that requests a rollback to the previous options. The value `SHOW` asks for the
+const CHANGES_FIELD: &str = "changes";
+const TARGET_FIELD: &str = "target";
+/// The field that requests a rollback to the previous options. The value `PREVIEW_VALUE` asks for the
 /// preview, and any other value confirms the rollback.
-const PREVIOUS: &str = "previous";
-const SHOW: &str = "show";
+const ROLLBACK_FIELD: &str = "previous";
+const PREVIEW_VALUE: &str = "show";
 /// The field that a preview's "Back" button sends, along with all entered values, to return to the
 /// form.
-const EDIT: &str = "edit";
+const EDIT_FIELD: &str = "edit";
 
 /// Converts the text of a form field to the JSON value that an options file would have. An invalid
 /// number stays a string, which the validation of the options then refuses.
@@ -51,19 +53,19 @@ fn parse_field(kind: Kind, text: &str) -> serde_json::Value {
 /// Returns the ID of the target configuration that the form shows. A submitted form carries this
 /// ID, because the current target may have changed since the form was rendered.
 fn shown_target(state: &ApiState, fields: &[(String, String)]) -> TargetId {
-    match fields.iter().find(|(name, _)| name == SHOWN_TARGET) {
+    match fields.iter().find(|(name, _)| name == SHOWN_TARGET_FIELD) {
         Some((_, id)) => TargetId(id.clone()),
         None => state.published().target_id.clone(),
     }
 }
 
 /// Returns the fields that differ from `shown_options`, in the JSON format of an options file.
-pub(crate) fn changed(
+pub(crate) fn changed_options(
     shown_options: &Options,
     fields: &[(String, String)],
 ) -> serde_json::Value {
     let mut changes = json!({});
-    for row in changeable() {
+    for row in changeable_options() {
         let submitted = fields.iter().find(|(name, _)| name == row.name);
         if let Some((_, text)) = submitted
             && *text != field_text(row, shown_options)
@@ -94,16 +96,16 @@ async fn form(
 ) -> Response {
     let target_id = shown_target(state, submitted.fields);
     let current = match stored_options(state, &target_id).await {
-        Ok(current) => current.in_process_of(&state.started.options),
-        Err(refused) => return Location::default().explain(refused).await,
+        Ok(current) => current.in_process_of(&state.start_options.options),
+        Err(refused) => return Location::default().refusal_page(refused).await,
     };
-    let is_managed_by_dcos = state.started.marathon.app.is_some();
+    let is_managed_by_dcos = state.start_options.marathon.app.is_some();
     let may_change = scope >= Scope::Write && !is_managed_by_dcos;
     let previous = previous_options(state, &state.published()).await;
     let can_roll_back = may_change && previous.is_ok();
     let content = html! {
         h1 { "Options" }
-        @if let Some(app) = &state.started.marathon.app {
+        @if let Some(app) = &state.start_options.marathon.app {
             @let commands = DcosCommands::new(app);
             p.panel {
                 "DC/OS keeps the options of this service. Change them with "
@@ -115,7 +117,7 @@ async fn form(
         }
         @if can_roll_back {
             form.action method="post" action="options" {
-                input type="hidden" name=(PREVIOUS) value=(SHOW);
+                input type="hidden" name=(ROLLBACK_FIELD) value=(PREVIEW_VALUE);
                 button.plain { "Back to the previous options" }
             }
         }
@@ -154,7 +156,7 @@ pub(super) async fn change(
         let found = fields.iter().find(|(name, _)| name == field_name);
         found.map(|(_, text)| text.as_str())
     };
-    if field(EDIT).is_some() {
+    if field(EDIT_FIELD).is_some() {
         let submitted = SubmittedForm {
             fields: &fields,
             errors: Vec::new(),
@@ -162,20 +164,30 @@ pub(super) async fn change(
         return form(&state, scope, &request_headers, &submitted).await;
     }
     let mut headers = HeaderMap::new();
-    if let Some(target) = field(TARGET).and_then(|it| HeaderValue::from_str(it).ok()) {
+    if let Some(target) =
+        field(TARGET_FIELD).and_then(|it| HeaderValue::from_str(it).ok())
+    {
         headers.insert(header::IF_MATCH, target);
     }
     let shown_options = stored_options(&state, &shown_target(&state, &fields)).await;
-    let changes = match (field(CHANGES), shown_options) {
+    let changes = match (field(CHANGES_FIELD), shown_options) {
         (Some(changes), _) => changes.to_owned(),
-        (None, Ok(shown_options)) => changed(&shown_options, &fields).to_string(),
-        (None, Err(refused)) => return Location::default().explain(refused).await,
+        (None, Ok(shown_options)) => changed_options(&shown_options, &fields).to_string(),
+        (None, Err(refused)) => return Location::default().refusal_page(refused).await,
     };
-    let (requested, dry_run, repeat_field) = match field(PREVIOUS) {
-        Some(step) => (Requested::Cancel, step == SHOW, (PREVIOUS, "change")),
+    let (requested, dry_run, repeat_field) = match field(ROLLBACK_FIELD) {
+        Some(step) => (
+            RequestedOptions::Cancel,
+            step == PREVIEW_VALUE,
+            (ROLLBACK_FIELD, "change"),
+        ),
         None => {
-            let requested = Requested::Merge(changes.as_bytes());
-            (requested, field(CHANGES).is_none(), (CHANGES, &*changes))
+            let requested = RequestedOptions::Merge(changes.as_bytes());
+            (
+                requested,
+                field(CHANGES_FIELD).is_none(),
+                (CHANGES_FIELD, &*changes),
+            )
         }
     };
     let request = UpdateRequest {
@@ -191,7 +203,7 @@ pub(super) async fn change(
             &preview(&change, repeat_field, &fields),
         ),
         Ok(_) => (StatusCode::SEE_OTHER, [(header::LOCATION, "./")]).into_response(),
-        Err(refused) if dry_run && field(PREVIOUS).is_none() => {
+        Err(refused) if dry_run && field(ROLLBACK_FIELD).is_none() => {
             let submitted = SubmittedForm {
                 fields: &fields,
                 errors: collect_all_errors(&state, &actor, &changes, refused).await,
@@ -199,7 +211,7 @@ pub(super) async fn change(
             let form = form(&state, scope, &request_headers, &submitted).await;
             (StatusCode::BAD_REQUEST, form).into_response()
         }
-        Err(refused) => Location::default().explain(refused).await,
+        Err(refused) => Location::default().refusal_page(refused).await,
     }
 }
 
@@ -217,7 +229,7 @@ async fn collect_all_errors(
     let mut errors: Vec<ChangeReason> = Vec::new();
     loop {
         let mut has_removed_option = false;
-        let mut new_errors = reasons(refused).await;
+        let mut new_errors = refusal_reasons(refused).await;
         new_errors.retain(|new| errors.iter().all(|known| known.option != new.option));
         for option in new_errors.iter().filter_map(|it| it.option.as_deref()) {
             let (section, key) = option.split_once('.').unwrap_or_default();
@@ -232,7 +244,7 @@ async fn collect_all_errors(
         }
         let remaining_changes = remaining_changes.to_string();
         let request = UpdateRequest {
-            options: Requested::Merge(remaining_changes.as_bytes()),
+            options: RequestedOptions::Merge(remaining_changes.as_bytes()),
             dry_run: true,
             headers: &HeaderMap::new(),
         };
@@ -243,7 +255,7 @@ async fn collect_all_errors(
     }
 }
 
-async fn reasons(refused: Refused) -> Vec<ChangeReason> {
+async fn refusal_reasons(refused: Refused) -> Vec<ChangeReason> {
     let body = to_bytes(refused.into_response().into_body(), usize::MAX).await;
     let body = body.unwrap_or_default();
     if let Ok(ChangeRefused { reasons, .. }) = serde_json::from_slice(&body) {
@@ -289,12 +301,12 @@ fn preview(
         @if !change.changes.is_empty() {
             form.confirm method="post" action="options" {
                 input type="hidden" name=(repeat_field.0) value=(repeat_field.1);
-                input type="hidden" name=(TARGET) value=(change.previous_id);
+                input type="hidden" name=(TARGET_FIELD) value=(change.previous_id);
                 button { "Change these options" }
                 button.plain form="typed" { "Back" }
             }
             form #typed method="post" action="options" {
-                input type="hidden" name=(EDIT) value="";
+                input type="hidden" name=(EDIT_FIELD) value="";
                 @for (name, text) in submitted_fields { input type="hidden" name=(name) value=(text); }
             }
         }
@@ -309,12 +321,12 @@ mod tests {
     fn only_changed_fields_are_sent() {
         let mut current = Options::default();
         current.etcd.root_password = Some("https://vault/root".to_owned());
-        let fields = changeable().map(|row| {
+        let fields = changeable_options().map(|row| {
             let text = field_text(row, &current);
             (row.name.to_owned(), text)
         });
         let mut fields: Vec<(String, String)> = fields.collect();
-        assert_eq!(changed(&current, &fields), json!({}));
+        assert_eq!(changed_options(&current, &fields), json!({}));
         for (name, text) in [
             ("etcd.heartbeat_interval", "120"),
             ("etcd.tls_enabled", "true"),
@@ -328,6 +340,6 @@ mod tests {
             "etcd": {"heartbeat_interval": 120, "tls_enabled": true},
             "node": {"cpus": 0.5, "mem": "much"},
         });
-        assert_eq!(changed(&current, &fields), expected);
+        assert_eq!(changed_options(&current, &fields), expected);
     }
 }

@@ -18,8 +18,8 @@ use maud::{Html, html};
 use super::actions::button;
 use super::document::PageLayout;
 use super::operations::Operations;
-use super::quantities::{since, timestamp, with_code};
-use super::remedies::Remedies;
+use super::quantities::{format_elapsed, timestamp, with_code};
+use super::remedies::RemedyRenderer;
 use super::{clients, events, findings, members, next_step, plans, plots};
 use crate::api::{ApiState, Authorized, doctor, status};
 use crate::state::published::Published;
@@ -27,10 +27,10 @@ use etcd_backup_service::BackupService;
 
 /// The age of the published state beyond which the page warns that it is stale. The event loop
 /// normally publishes every five seconds.
-const STALE_AFTER: Duration = Duration::from_secs(20);
+const STALENESS_THRESHOLD: Duration = Duration::from_secs(20);
 
 /// The number of lines in the overview's event list.
-const NEWEST_EVENTS: usize = 20;
+const MAX_EVENT_LINES: usize = 20;
 
 pub(super) async fn show(
     _: Authorized<OverviewPage>,
@@ -55,13 +55,16 @@ pub(super) async fn show(
     summary.activity = first_line.activity;
     // Leave current faults and waiting reasons out of the production check, since the section "Now"
     // shows them.
-    conditions.retain(|condition| !condition.is_current());
-    let report = DoctorReport::of(conditions, doctor::CLI);
-    let mut remedies = Remedies::default();
-    let events = events::newest(&state.events);
-    let operations = Operations::of(&state, &published, scope);
-    let (plots_heading, plots) =
-        plots::render(&state.history.up_to(&published), &events, status.at_ms);
+    conditions.retain(|condition| !condition.is_work_or_health());
+    let report = DoctorReport::from_conditions(conditions, doctor::CLI_NAME);
+    let mut remedies = RemedyRenderer::default();
+    let events = events::newest_first(&state.events);
+    let operations = Operations::collect_recent(&state, &published, scope);
+    let (plots_heading, plots) = plots::render(
+        &state.history.samples_up_to(&published),
+        &events,
+        status.at_ms,
+    );
     let content = html! {
         (health_header(&summary, &status, &state.backups, &report, &mut remedies, scope))
         (stale_warning(&published))
@@ -91,7 +94,7 @@ pub(super) async fn show(
         }
         section aria-labelledby="events" {
             h2 #events { "Events" }
-            (events::list(&events, &events::EventFilter::default(), NEWEST_EVENTS, status.at_ms))
+            (events::list(&events, &events::EventFilter::default(), MAX_EVENT_LINES, status.at_ms))
         }
     };
     let layout = PageLayout {
@@ -110,7 +113,7 @@ fn health_header(
     status: &ServiceStatus,
     backups: &BackupService,
     report: &DoctorReport,
-    remedies: &mut Remedies,
+    remedies: &mut RemedyRenderer,
     scope: Scope,
 ) -> Html {
     let conditions = &status.conditions;
@@ -119,7 +122,7 @@ fn health_header(
             .notices()
             .iter()
             .all(|notice| notice.severity < Severity::Serious);
-    let (css_class, verdict_label) = match Verdict::of(conditions) {
+    let (css_class, verdict_label) = match Verdict::from_conditions(conditions) {
         Verdict::Down if status.describe_stop().is_some() => ("idle", "Stopped"),
         Verdict::Healthy if is_safe => ("good", "Healthy"),
         Verdict::Healthy => ("busy", "At risk"),
@@ -144,7 +147,10 @@ fn health_header(
                 Some(false) => ", a newer one cannot be restored",
                 None => "",
             };
-            format!("last backup {} ago{verified}", since(at, status.at_ms))
+            format!(
+                "last backup {} ago{verified}",
+                format_elapsed(at, status.at_ms)
+            )
         }
     };
     html! {
@@ -152,7 +158,7 @@ fn health_header(
             p.mark { (verdict_label) }
             h1 role="status" { (summary.health) "; " (backup) }
             @if let Some(point) = status.recovery_point_ms {
-                p { "Continuous backup: RPO " (since(point, status.at_ms)) " (the writes that are lost if all members fail)." }
+                p { "Continuous backup: RPO " (format_elapsed(point, status.at_ms)) " (the writes that are lost if all members fail)." }
             }
             @if let Some(condition) = most_urgent(conditions) { (next_step::render(condition, remedies, scope)) }
             (findings::render(report))
@@ -165,7 +171,7 @@ fn health_header(
 fn stale_warning(published: &Published) -> Html {
     let state_age = published.taken.elapsed();
     html! {
-        @if state_age > STALE_AFTER {
+        @if state_age > STALENESS_THRESHOLD {
             p.trouble role="alert" {
                 "The scheduler last looked at the service " (state_age.as_secs()) " s ago. What follows \
                  is from then. See the scheduler's log."
@@ -182,7 +188,7 @@ fn current_activity(
     status: &ServiceStatus,
     events: &[Arc<Event>],
     operations: &Operations,
-    remedies: &mut Remedies,
+    remedies: &mut RemedyRenderer,
 ) -> Html {
     let conditions = distinct_conditions(status);
     let warnings = status.notices();
@@ -270,7 +276,7 @@ fn list_item(
     is_in_headline: bool,
     status: &ServiceStatus,
     events: &[Arc<Event>],
-    remedies: &mut Remedies,
+    remedies: &mut RemedyRenderer,
 ) -> Html {
     let now_ms = status.at_ms;
     let name = condition.code.name().replace('_', " ");
@@ -292,7 +298,7 @@ fn list_item(
             (with_code(cause))
             @if let Some(advice) = remedies.render(&condition.remedies) { ". " (advice) }
             @if let Some(at) = events::waits_since(events, pod.as_deref(), condition.code.name()) {
-                span.faint { " since " (timestamp(at, now_ms)) " (" (since(at, now_ms)) ")" }
+                span.faint { " since " (timestamp(at, now_ms)) " (" (format_elapsed(at, now_ms)) ")" }
             }
         }
     }

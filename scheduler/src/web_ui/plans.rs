@@ -29,7 +29,7 @@ pub(super) fn render(published: &Published, scope: Scope) -> Html {
                 summary { "Other plans" }
                 ul.steps {
                     @for plan in &others {
-                        li { (mark(plan.outcome())) " " (plan.name) " " (reason(plan)) }
+                        li { (status_badge(plan.outcome())) " " (plan.name) " " (reason(plan)) }
                     }
                 }
             }
@@ -112,7 +112,7 @@ fn render_step(published: &Published, step: &StepView) -> Html {
         && published.status.faults_of(step.pod).next().is_some();
     html! {
         li {
-            @if is_blocked { span.mark.bad { "blocked" } } @else { (mark(step.status)) }
+            @if is_blocked { span.mark.bad { "blocked" } } @else { (status_badge(step.status)) }
             " " (step.pod)
             @if let Some(reason) = reason_unless_listed(published, step.pod, step.waiting.as_ref()) { ": " (reason) }
         }
@@ -120,7 +120,7 @@ fn render_step(published: &Published, step: &StepView) -> Html {
 }
 
 /// Renders a status as a coloured label, whose text is clear without the colour.
-fn mark(status: Status) -> Html {
+fn status_badge(status: Status) -> Html {
     let css_class = match status {
         Status::Complete => "good",
         Status::Error | Status::Delayed => "bad",

@@ -18,7 +18,7 @@ const BUCKET_WIDTH: u64 = 3;
 
 /// The line is interrupted where samples are further apart than this, which means that the
 /// scheduler was down.
-const GAP_MS: u64 = 100_000;
+const MAX_SAMPLE_GAP_MS: u64 = 100_000;
 
 const HOUR_MS: u64 = 3_600_000;
 /// The time ranges that a plot can show, with their headings. The shortest range that contains all
@@ -58,7 +58,7 @@ pub(super) fn render(
         from_ms: now_ms.saturating_sub(length_ms),
         length_ms,
     };
-    let marks = marks(span, events);
+    let marks = event_markers(span, events);
     let healthy = |sample: &Sample| Some(u64::from(sample.healthy));
     let fsync_us = |sample: &Sample| sample.log_write_us.map(u64::from);
     let milliseconds = |value: u64| format!("{}.{} ms", value / 1000, value / 100 % 10);
@@ -71,9 +71,9 @@ pub(super) fn render(
             (plot("WAL fsync, slowest member", samples, span, &marks, fsync_us, milliseconds))
             (plot("Largest database", samples, span, &marks, |it| Some(it.database_bytes), bytes))
             p.faint {
-                svg.key viewBox="0 0 4 12" aria-hidden="true" { (line("asked", 2, 12)) }
+                svg.key viewBox="0 0 4 12" aria-hidden="true" { (vertical_line("asked", 2, 12)) }
                 " an operator asked for something "
-                svg.key viewBox="0 0 4 12" aria-hidden="true" { (line("moved", 2, 12)) }
+                svg.key viewBox="0 0 4 12" aria-hidden="true" { (vertical_line("moved", 2, 12)) }
                 " leader change"
             }
         }
@@ -81,11 +81,11 @@ pub(super) fn render(
     (name, plots)
 }
 
-fn line(kind: &str, x_position: u64, height: u64) -> Html {
+fn vertical_line(kind: &str, x_position: u64, height: u64) -> Html {
     html! { line class=(kind) x1=(x_position) x2=(x_position) y1="0" y2=(height) {} }
 }
 
-fn marks(span: Span, events: &[Arc<Event>]) -> Html {
+fn event_markers(span: Span, events: &[Arc<Event>]) -> Html {
     let marked = events.iter().filter_map(|event| {
         let kind = match &event.what {
             What::OperatorRequest { taken: true, .. } | What::OptionsChanged { .. } => {
@@ -98,7 +98,7 @@ fn marks(span: Span, events: &[Arc<Event>]) -> Html {
     });
     html! {
         @for (kind, x_position, text) in marked {
-            g { title { (text) } (line(kind, x_position, HEIGHT)) }
+            g { title { (text) } (vertical_line(kind, x_position, HEIGHT)) }
         }
     }
 }
@@ -123,7 +123,7 @@ fn plot(
     let Some((_, newest)) = values.last() else {
         return html! {};
     };
-    let gap = (GAP_MS * WIDTH / span.length_ms).max(2 * BUCKET_WIDTH);
+    let gap = (MAX_SAMPLE_GAP_MS * WIDTH / span.length_ms).max(2 * BUCKET_WIDTH);
     let (newest, lowest, top) = (
         format_value(*newest),
         format_value(lowest),

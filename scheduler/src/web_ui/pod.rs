@@ -22,7 +22,7 @@ use crate::state::published::Published;
 
 /// The number of lines in the pod's event list. It is small so that the details and the log stay
 /// near the top.
-const NEWEST_EVENTS: usize = 12;
+const MAX_EVENT_LINES: usize = 12;
 
 pub(super) async fn show(
     Authorized(PodPage { name }): Authorized<PodPage>,
@@ -35,7 +35,7 @@ pub(super) async fn show(
     let lines = logs::last_lines_for_web_ui(&state, &name).await;
     let published = state.published();
     let status = status::whole(&state);
-    let events = events::newest(&state.events);
+    let events = events::newest_first(&state.events);
     let event_filter = events::EventFilter::of_pod(&name);
     let layout = PageLayout {
         tab: "./",
@@ -56,16 +56,16 @@ pub(super) async fn show(
     };
     let content = html! {
         h1 { (pod.name) }
-        p { (members::role(pod)) " " (members::health(pod)) }
+        p { (members::role(pod)) " " (members::health_badge(pod)) }
         @if let Some(waiting) = &pod.waiting { p.why { (with_code(&waiting.text)) } }
         (actions(&published, pod, scope))
         section aria-labelledby="events" {
             h2 #events { "Events" }
-            (events::list(&events, &event_filter, NEWEST_EVENTS, status.at_ms))
+            (events::list(&events, &event_filter, MAX_EVENT_LINES, status.at_ms))
         }
         section aria-labelledby="facts" {
             h2 #facts { "Facts" }
-            (facts(&published, &status, pod))
+            (pod_details(&published, &status, pod))
         }
         section aria-labelledby="log" {
             h2 #log { "Last lines of etcd" }
@@ -114,7 +114,7 @@ fn no_such_pod(name: &str, events: &[Arc<Event>]) -> Html {
     }
 }
 
-fn facts(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Html {
+fn pod_details(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Html {
     let row = |name: &str, value: Option<Html>| {
         html! {
             @if let Some(value) = value { dt { (name) } dd { (value) } }
@@ -134,7 +134,7 @@ fn facts(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Html
             (row("Client URL", code(&pod.client_url)))
             (row("Member", code(&pod.member_id)))
             (row("etcd", text(&pod.etcd_version)))
-            (row("Database", size.map(|it| members::database(it, pod.db_quota_bytes))))
+            (row("Database", size.map(|it| members::database_size_bar(it, pod.db_quota_bytes))))
             (row("Free on its disk", pod.disk_free_bytes.map(|it| html! { (bytes(it)) })))
             (row("Log", members::lag(status, pod).map(|it| html! { (it) })))
             (row("Certificate", days.map(|it| html! { (it) " days left" })))

@@ -1,7 +1,7 @@
 //! Formatting of times, sizes and commands for the web UI.
 
 pub(super) use etcd_api::summary::bytes;
-use etcd_api::summary::duration;
+use etcd_api::summary::format_duration;
 use jiff::Timestamp;
 use maud::{Html, html};
 
@@ -23,8 +23,8 @@ pub(super) fn timestamp(at_ms: u64, now_ms: u64) -> Html {
 }
 
 /// Formats the time from `at_ms` to `now_ms` in a single unit, such as "2 min".
-pub(super) fn since(at_ms: u64, now_ms: u64) -> String {
-    duration(now_ms.saturating_sub(at_ms))
+pub(super) fn format_elapsed(at_ms: u64, now_ms: u64) -> String {
+    format_duration(now_ms.saturating_sub(at_ms))
 }
 
 /// A command or an address with a button that copies it.
@@ -74,10 +74,10 @@ mod tests {
 
     #[test]
     fn amounts() {
-        assert_eq!(since(0, 119_000), "119 s");
-        assert_eq!(since(0, 120_000), "2 min");
-        assert_eq!(since(0, 7_200_000), "2 h");
-        assert_eq!(since(0, 172_800_000), "2 days");
-        assert_eq!(since(9000, 1000), "0 s");
+        assert_eq!(format_elapsed(0, 119_000), "119 s");
+        assert_eq!(format_elapsed(0, 120_000), "2 min");
+        assert_eq!(format_elapsed(0, 7_200_000), "2 h");
+        assert_eq!(format_elapsed(0, 172_800_000), "2 days");
+        assert_eq!(format_elapsed(9000, 1000), "0 s");
     }
 }

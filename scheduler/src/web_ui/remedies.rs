@@ -6,23 +6,23 @@ use etcd_conditions::{Code, Condition, Remedy};
 use maud::{Html, html};
 
 use super::quantities::{with_code, with_commands};
-use crate::api::doctor::CLI;
+use crate::api::doctor::CLI_NAME;
 
 /// Renders the remedies of one page, and remembers them so that none is shown twice.
 #[derive(Default)]
-pub(super) struct Remedies {
+pub(super) struct RemedyRenderer {
     /// The commands of each remedy rendered so far, or its text if it has no command or is refused.
-    shown: BTreeSet<String>,
+    rendered_keys: BTreeSet<String>,
 }
 
-impl Remedies {
+impl RemedyRenderer {
     /// Renders remedies like [`etcd_conditions::advice`], but skips those that the page already
     /// shows. Returns `None` if none is left.
     pub(super) fn render(&mut self, remedies: &[Remedy]) -> Option<Html> {
         let mut sentences = Vec::new();
         for remedy in remedies {
             if let Some(refusal) = &remedy.refused {
-                if self.shown.insert(refusal.clone()) {
+                if self.rendered_keys.insert(refusal.clone()) {
                     sentences.push(with_code(refusal));
                 }
                 break;
@@ -36,7 +36,7 @@ impl Remedies {
             } else {
                 commands
             };
-            if self.shown.insert(key) {
+            if self.rendered_keys.insert(key) {
                 sentences.push(with_command_lines(remedy));
             }
         }
@@ -50,7 +50,7 @@ fn with_command_lines(remedy: &Remedy) -> Html {
         let mut actions = remedy.actions.iter();
         actions
             .find(|action| action.to_string() == format!("`{code}`"))?
-            .command_line(CLI)
+            .command_line(CLI_NAME)
     })
 }
 
@@ -64,7 +64,7 @@ pub(super) fn unlisted_reason(
 ) -> Option<Html> {
     let is_listed = conditions.iter().any(|condition| {
         condition.code == code
-            && condition.is_current()
+            && condition.is_work_or_health()
             && condition.subject.to_string() == subject
     });
     (!is_listed).then(|| with_code(reason))

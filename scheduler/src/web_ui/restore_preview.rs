@@ -2,14 +2,14 @@
 //! the choices about leased keys and users.
 
 use axum::body::Body;
-use etcd_api::backup_id::{self, UNLEASED, UserChoice, WITH_LEASED};
+use etcd_api::backup_id::{self, UNLEASED_SUFFIX, UserChoice, WITH_LEASED_SUFFIX};
 use etcd_api::backups::{Backup, RESTORE_IMPACT};
 use etcd_api::requests::Scope;
 use etcd_api::requests::restores::CheckRestore;
 use maud::{Html, html};
 
 use super::actions::{Preview, button};
-use super::quantities::{since, timestamp};
+use super::quantities::{format_elapsed, timestamp};
 use crate::api::refusal::{Refusal, Refused};
 use crate::api::{ApiState, backups, diagnostic};
 use crate::state::clock;
@@ -23,17 +23,19 @@ pub(super) async fn preview(
     request: &str,
     scope: Scope,
 ) -> Preview {
-    let check = check_of(request);
+    let check = parse_check_request(request);
     let backup = match state
         .backups
         .show(check.backup.as_deref().unwrap_or_default())
         .await
     {
         Ok(backup) => backup,
-        Err(error) => return Preview::of(Err(Refusal::from(error).to_string())),
+        Err(error) => {
+            return Preview::without_details(Err(Refusal::from(error).to_string()));
+        }
     };
     if let Some(cause) = &backup.unrestorable {
-        return Preview::of(Err(format!(
+        return Preview::without_details(Err(format!(
             "Backup {} cannot be restored: {cause}",
             backup.id
         )));
@@ -54,12 +56,12 @@ pub(super) async fn preview(
     Preview { result, details }
 }
 
-fn check_of(request: &str) -> CheckRestore {
+fn parse_check_request(request: &str) -> CheckRestore {
     let (id, users) = backup_id::split_user_choice(request);
     let (id, with_leased) = backup_id::split_with_leased(id);
     CheckRestore {
-        backup: Some(id.trim_end_matches(UNLEASED).to_owned()),
-        drop_leased_keys: id.ends_with(UNLEASED),
+        backup: Some(id.trim_end_matches(UNLEASED_SUFFIX).to_owned()),
+        drop_leased_keys: id.ends_with(UNLEASED_SUFFIX),
         with_leased,
         users,
         delete_old_data: false,
@@ -72,7 +74,7 @@ fn contents(backup: &Backup) -> Html {
     let now = clock::now().0;
     html! {
         p.panel {
-            "The backup is from " (timestamp(backup.begun_at_ms, now)) ", " (since(backup.begun_at_ms, now)) " ago. "
+            "The backup is from " (timestamp(backup.begun_at_ms, now)) ", " (format_elapsed(backup.begun_at_ms, now)) " ago. "
             @match backup.content.as_ref().and_then(|content| content.keys) {
                 Some(1) => "It has 1 key.",
                 Some(keys) => { "It has " (keys) " keys." }
@@ -91,14 +93,14 @@ fn restore_impact(request: &str, scope: Scope) -> Html {
     };
     html! {
         p.panel { (RESTORE_IMPACT) }
-        @if id.ends_with(UNLEASED) {
+        @if id.ends_with(UNLEASED_SUFFIX) {
             p.panel { "Leased keys are left out, so locks are free." }
-        } @else if id.ends_with(WITH_LEASED) {
+        } @else if id.ends_with(WITH_LEASED_SUFFIX) {
             p.panel { "Leased keys return to their former owners, even locks that others hold now." }
         } @else {
             p.panel { "Leased keys return to their former owners. If one was released and its lease is still alive, the restore is refused until you choose." }
-            (choose(UNLEASED, "Leave out leased keys"))
-            (choose(WITH_LEASED, "Keep all leased keys"))
+            (choose(UNLEASED_SUFFIX, "Leave out leased keys"))
+            (choose(WITH_LEASED_SUFFIX, "Keep all leased keys"))
         }
     }
 }

@@ -4,7 +4,7 @@
 use axum::extract::{Extension, State};
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::Response;
-use etcd_api::keys::{PrefixUsage, Usage, size};
+use etcd_api::keys::{PrefixUsage, Usage, format_size};
 use etcd_api::requests::Scope;
 use etcd_api::requests::web_ui::UsagePage;
 use maud::{Html, html};
@@ -64,10 +64,10 @@ pub(super) async fn show(
 fn prefixes(usage: &Usage) -> Html {
     html! {
         div.panel {
-            h2 { (amounts(&usage.total)) }
+            h2 { (describe_keys_and_sizes(&usage.total)) }
             p.faint {
-                "The file has " (size(usage.file_bytes)) " at revision " (usage.revision) ". "
-                (size(usage.free_bytes)) " of it are free."
+                "The file has " (format_size(usage.file_bytes)) " at revision " (usage.revision) ". "
+                (format_size(usage.free_bytes)) " of it are free."
             }
         }
         @if !usage.prefixes.is_empty() {
@@ -90,7 +90,7 @@ fn row(name: &Html, usage: &PrefixUsage) -> Html {
     let percent = format!("{:.1}", usage.share * 100.0);
     html! {
         li {
-            (name) " " strong { (percent) " %" } " " span.faint { (amounts(usage)) }
+            (name) " " strong { (percent) " %" } " " span.faint { (describe_keys_and_sizes(usage)) }
             svg.bar viewBox="0 0 100 4" preserveAspectRatio="none" aria-hidden="true" {
                 rect.all width="100" height="4" {}
                 rect.part width=(percent) height="4" {}
@@ -99,8 +99,8 @@ fn row(name: &Html, usage: &PrefixUsage) -> Html {
     }
 }
 
-fn amounts(usage: &PrefixUsage) -> String {
-    let (current, old) = (size(usage.bytes), size(usage.old_bytes));
+fn describe_keys_and_sizes(usage: &PrefixUsage) -> String {
+    let (current, old) = (format_size(usage.bytes), format_size(usage.old_bytes));
     let keys = if usage.keys == 1 { "key" } else { "keys" };
     format!(
         "{} {keys}, {current} now, {old} of old revisions",

@@ -6,12 +6,12 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-const CARGO: &str = r#"#!/bin/sh
+const FAKE_CARGO_SCRIPT: &str = r#"#!/bin/sh
 case "$*" in *--no-run*) exit 0 ;; esac
 exec sh simulation >>"$ETCD_SIMULATION_DIGESTS"
 "#;
 
-const SEEDS: &str = "echo suite/0 aa 0 0 0; echo suite/1 bb 0 0 0";
+const FAKE_SIMULATION_SCRIPT: &str = "echo suite/0 aa 0 0 0; echo suite/1 bb 0 0 0";
 
 fn git(root: &Path, arguments: &[&str]) {
     let status = Command::new("git")
@@ -36,22 +36,26 @@ fn a_panic_a_missing_seed_and_a_difference_fail_the_comparison() {
         include_str!("../../compare-decisions"),
     )
     .unwrap();
-    fs::write(root.join("cargo"), CARGO).unwrap();
+    fs::write(root.join("cargo"), FAKE_CARGO_SCRIPT).unwrap();
     fs::set_permissions(root.join("cargo"), fs::Permissions::from_mode(0o755)).unwrap();
-    fs::write(root.join("simulation"), SEEDS).unwrap();
+    fs::write(root.join("simulation"), FAKE_SIMULATION_SCRIPT).unwrap();
     git(root, &["init", "--quiet"]);
     git(root, &["add", "."]);
     git(root, &["commit", "--quiet", "--message", "base"]);
 
     for (simulation, code, expected) in [
-        (SEEDS, 0, "0 of 2 seeds differ"),
+        (FAKE_SIMULATION_SCRIPT, 0, "0 of 2 seeds differ"),
         (
-            &format!("{SEEDS}; exit 101"),
+            &format!("{FAKE_SIMULATION_SCRIPT}; exit 101"),
             1,
             "fails in the working tree",
         ),
         ("echo suite/0 aa 0 0 0", 1, "MISSING suite/1"),
-        (&SEEDS.replace("bb", "cc"), 1, "differs suite/1"),
+        (
+            &FAKE_SIMULATION_SCRIPT.replace("bb", "cc"),
+            1,
+            "differs suite/1",
+        ),
         ("exit 101", 2, "has written no digests"),
     ] {
         fs::write(root.join("simulation"), simulation).unwrap();

@@ -16,7 +16,7 @@ use self::update_wait::{MEMBERSHIP, RESOURCES, SECURITY, TUNING, VERSIONS};
 
 /// The state-changing commands that the test `aged` does not repeat after each step. They cannot be
 /// undone, interrupt clients, need a running plan or TLS, or are themselves steps of that test.
-const NOT_REPEATED: [&str; 21] = [
+const COMMANDS_NOT_REPEATED: [&str; 21] = [
     "backup save",
     "debug reservations",
     "state",
@@ -55,7 +55,10 @@ fn every_command_that_changes_something_is_classified() {
             .iter()
             .any(|line| line.starts_with(command));
         assert!(
-            is_run || NOT_REPEATED.iter().any(|words| command.starts_with(words)),
+            is_run
+                || COMMANDS_NOT_REPEATED
+                    .iter()
+                    .any(|words| command.starts_with(words)),
             "{command}"
         );
     }
@@ -64,7 +67,7 @@ fn every_command_that_changes_something_is_classified() {
 /// The options that have no row in the tables of the test `update_wait`, because they need special
 /// agents or files. Each has the same change rule, and so the same plan, as an option that has a
 /// row.
-const WITHOUT_A_ROW: &[&str] = &[
+const OPTIONS_WITHOUT_A_ROW: &[&str] = &[
     "service.virtual_network_enabled",
     "service.virtual_network_name",
     "service.virtual_network_plugin_labels",
@@ -89,7 +92,7 @@ fn no_option_is_forgotten() {
         .filter(|option| !option.change.only_at_start)
         .map(|option| option.name)
         .filter(|name| {
-            !WITHOUT_A_ROW.contains(name) && rows.iter().all(|row| row.0 != *name)
+            !OPTIONS_WITHOUT_A_ROW.contains(name) && rows.iter().all(|row| row.0 != *name)
         })
         .collect();
     assert!(forgotten.is_empty(), "{forgotten:?}");

@@ -21,7 +21,7 @@ use tokio::process::Command;
 const RANDOM_CASES: usize = 25;
 
 /// A URL at which nothing listens. No value in `TEXTS` names any other host.
-const NOWHERE: &str = "http://127.0.0.1:1";
+const UNREACHABLE_URL: &str = "http://127.0.0.1:1";
 
 const TEXTS: [&str; 10] = [
     "",
@@ -61,7 +61,7 @@ fn cases() -> Vec<Value> {
         json!({"etcd": {"client_cert_auth": true}}),
         json!({"etcd": {"quota": 8192}}),
         json!({"etcd": {"heartbeat_interval": 500}}),
-        json!({"etcd": {"uri": format!("{NOWHERE}/etcd.tar.gz")}}),
+        json!({"etcd": {"uri": format!("{UNREACHABLE_URL}/etcd.tar.gz")}}),
         json!({"scheduler": {"mesos_ca": "/no/such/file"}}),
         json!({"scheduler": {"zookeeper": "no word"}}),
         json!({"service": {"role": "*"}}),
@@ -98,7 +98,7 @@ fn package(directory: &Path) -> Package {
         programs: directory.to_owned(),
         etcd: vec![etcd],
         etcd_version: vec!["3.6.17".to_owned()],
-        url: NOWHERE.to_owned(),
+        url: UNREACHABLE_URL.to_owned(),
     };
     release::build(&parts, &directory.join("repository")).unwrap()
 }
@@ -127,7 +127,7 @@ async fn any_options_of_the_schema_are_loaded_or_named_and_can_be_uninstalled() 
         .tls_certs_only([])
         .build()
         .unwrap();
-    let local_options = json!({"scheduler": {"masters": "127.0.0.1:1", "zookeeper": "", "dcos_url": NOWHERE}});
+    let local_options = json!({"scheduler": {"masters": "127.0.0.1:1", "zookeeper": "", "dcos_url": UNREACHABLE_URL}});
     for (port, options) in (8080..).zip(cases()) {
         let merged_options = merged(local_options.clone(), &options);
         let app = render::app_by_schema(&package, &merged_options, None, "").unwrap();

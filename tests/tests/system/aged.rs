@@ -28,11 +28,11 @@ enum Step {
     StateLoss,
 }
 
-async fn run(service: &Service, line: &str) -> String {
+async fn run_cli(service: &Service, line: &str) -> String {
     service.command_line().unwrap().succeed(line).await.unwrap()
 }
 
-async fn at_rest(service: &mut Service) -> ServiceStatus {
+async fn wait_until_idle(service: &mut Service) -> ServiceStatus {
     let is_idle = |it: &ServiceStatus| {
         is_healthy(it) && it.plans.iter().all(|plan| !plan.has_work())
     };
@@ -65,7 +65,7 @@ pub(crate) async fn run_advised_command(
         .wait_for(prefix, |it| advised_command(it).is_some())
         .await
         .unwrap();
-    run(
+    run_cli(
         service,
         &format!("{} {flags}", advised_command(&status).unwrap()),
     )
@@ -120,7 +120,7 @@ async fn run_step(step: Step, service: &mut Service, before: &ServiceStatus) {
             restart_scheduler(service);
             log_in(before).await;
         }
-        Step::Replace => drop(run(service, "pod replace etcd-1 --wait").await),
+        Step::Replace => drop(run_cli(service, "pod replace etcd-1 --wait").await),
         Step::Upgrade => {
             let etcd = programs::etcd_of("3.7").unwrap();
             service.set_option("scheduler", "etcd_dir", json!(etcd.dir));
@@ -134,8 +134,8 @@ async fn run_step(step: Step, service: &mut Service, before: &ServiceStatus) {
                 .unwrap();
         }
         Step::Restore => {
-            run(service, "backup create").await;
-            run(service, "restore latest --yes --wait").await;
+            run_cli(service, "backup create").await;
+            run_cli(service, "restore latest --yes --wait").await;
         }
         Step::Reseed => {
             lose_two_hosts(service, before).await;
@@ -168,9 +168,9 @@ async fn run_step(step: Step, service: &mut Service, before: &ServiceStatus) {
             } else {
                 // Adopted members get the configured options only with a rolling restart, as
                 // `status` advises.
-                at_rest(service).await;
-                run(service, "plan start rolling-restart").await;
-                run(service, "plan watch rolling-restart").await;
+                wait_until_idle(service).await;
+                run_cli(service, "plan start rolling-restart").await;
+                run_cli(service, "plan watch rolling-restart").await;
             }
         }
     }
@@ -212,7 +212,7 @@ async fn every_request_works_after_every_operation() {
         json!(programs::etcd_of("3.6").unwrap().dir),
     );
     service.start_scheduler(None).unwrap();
-    let mut status = at_rest(&mut service).await;
+    let mut status = wait_until_idle(&mut service).await;
     for (number, step) in steps.iter().enumerate() {
         println!("seed {seed}: {:?}", &steps[..=number]);
         etcd::put(&status, &format!("/step/{number}"), "kept")
@@ -226,14 +226,14 @@ async fn every_request_works_after_every_operation() {
             None
         };
         run_step(*step, &mut service, &status).await;
-        status = at_rest(&mut service).await;
+        status = wait_until_idle(&mut service).await;
         if let Some(mut client) = logged_in {
             let error = client.get("key", None).await.unwrap_err().to_string();
             assert!(error.contains("invalid auth token"), "{error}");
         }
         requests::change_and_undo(&mut service).await;
         let get_from_backup = format!("backup get /step/{number} --at 0s");
-        assert_eq!(run(&service, &get_from_backup).await.trim(), "kept");
+        assert_eq!(run_cli(&service, &get_from_backup).await.trim(), "kept");
         requests::read_all(&service, steps[..=number].contains(&Step::Tls)).await;
         for earlier in 0..=number {
             assert!(

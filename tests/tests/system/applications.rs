@@ -12,7 +12,7 @@ use tokio::process::Child;
 use crate::shell::Shell;
 
 const GUIDE: &str = include_str!("../../../docs/operations/connect.md");
-const PRIMARY_WITHIN: Duration = Duration::from_secs(60);
+const PRIMARY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The part of Patroni's configuration that our guide leaves to Patroni's own manual. Patroni's
 /// timeouts keep their defaults.
@@ -114,7 +114,7 @@ impl Site {
                 it == "1\n"
             });
         assert!(
-            started.elapsed() < PRIMARY_WITHIN,
+            started.elapsed() < PRIMARY_TIMEOUT,
             "{step}: {:?}",
             started.elapsed()
         );
@@ -204,7 +204,7 @@ impl Site {
         self.assert_undisturbed(plan);
     }
 
-    fn secure(&self) {
+    fn enable_tls_and_auth_and_rotate_ca(&self) {
         let shell = &self.shell;
         let auth = "dcos-etcd update start --set etcd.client_cert_auth=true --set etcd.auth_enabled=true";
         self.run_guide_block("user add patroni");
@@ -314,7 +314,7 @@ async fn patroni_and_go_clients_stay_up_through_all_operations() {
     site.assert_undisturbed("pod replace");
     site.replace_all_hosts();
     site.assert_undisturbed("new hosts");
-    site.secure();
+    site.enable_tls_and_auth_and_rotate_ca();
     let newer = programs::etcd_of("3.7").unwrap().dir;
     site.shell.run(&format!(
         "dcos-etcd update start --set 'scheduler.etcd_dir={}' --wait",

@@ -36,10 +36,10 @@ const MAX_WAIT_BETWEEN_FAULTS: Duration = Duration::from_secs(4);
 /// The upper bound of the random wait after a round's last fault, chosen so that the wait often
 /// exceeds the ZooKeeper session timeout.
 const MAX_WAIT_BEFORE_REPAIR: Duration = Duration::from_secs(25);
-const ONE_ACTIVE_WITHIN: Duration = Duration::from_secs(60);
+const ACTIVE_SCHEDULER_TIMEOUT: Duration = Duration::from_secs(60);
 /// A command that searches for the messages that an executor logs before it preempts an OOM kill,
 /// and that an agent logs after one.
-const MEMORY_RESTARTS: &str = "grep -rsE 'fills the memory|Memory limit exceeded' ../mesos-agent-* \
+const GREP_MEMORY_RESTARTS: &str = "grep -rsE 'fills the memory|Memory limit exceeded' ../mesos-agent-* \
     --include '*log' --include 'stderr*' || true";
 
 /// An injected fault, which is repaired at the end of the round.
@@ -58,7 +58,7 @@ struct Report {
 }
 
 impl Report {
-    fn note(&mut self, what: &str) {
+    fn log(&mut self, what: &str) {
         let line = format!("{:8.1} s  {what}", self.started.elapsed().as_secs_f64());
         println!("{line}");
         if let Some(file) = &mut self.file {
@@ -67,7 +67,7 @@ impl Report {
     }
 }
 
-fn number(variable: &str) -> Option<u64> {
+fn number_from_env(variable: &str) -> Option<u64> {
     let text = std::env::var(variable).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{variable}={text}")))
 }
@@ -76,14 +76,14 @@ fn number(variable: &str) -> Option<u64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn nothing_is_lost_and_nothing_stays_open() {
     Isolation::Linux.check().unwrap();
-    let seconds = number("ETCD_CHAOS_SECONDS").unwrap_or(DEFAULT_SECONDS);
-    let seed = number("ETCD_CHAOS_SEED").unwrap_or(1);
+    let seconds = number_from_env("ETCD_CHAOS_SECONDS").unwrap_or(DEFAULT_SECONDS);
+    let seed = number_from_env("ETCD_CHAOS_SEED").unwrap_or(1);
     let file = std::env::var_os("ETCD_CHAOS_REPORT").map(PathBuf::from);
     let mut report = Report {
         started: Instant::now(),
         file: file.map(|path| File::create(path).unwrap()),
     };
-    report.note(&format!("seed {seed}, for {seconds} s"));
+    report.log(&format!("seed {seed}, for {seconds} s"));
     let mut rng = Rng::with_seed(seed);
 
     let mut site = Site::start(
@@ -92,37 +92,38 @@ async fn nothing_is_lost_and_nothing_stays_open() {
         &programs::etcd_directory().unwrap(),
     )
     .await;
-    let mut status = site.settled().await;
+    let mut status = site.wait_until_settled().await;
     let tls = site.issue_certificate();
     while report.started.elapsed() < Duration::from_secs(seconds) {
         let client = connect(&status, &tls).await;
-        clear(&client).await;
+        delete_keys_and_compact(&client).await;
         let witness = Witness::start_at(client_urls(&status), Some(tls.clone()))
             .await
             .unwrap();
         let mut faults = Vec::new();
         for _ in 0..rng.usize(1..=MAX_FAULTS_PER_ROUND) {
-            let (what, fault) = break_something(&mut site, &client, &mut rng).await;
-            report.note(&what);
+            let (what, fault) = inject_random_fault(&mut site, &client, &mut rng).await;
+            report.log(&what);
             faults.extend(fault);
             tokio::time::sleep(MAX_WAIT_BETWEEN_FAULTS.mul_f64(rng.f64())).await;
         }
         tokio::time::sleep(MAX_WAIT_BEFORE_REPAIR.mul_f64(rng.f64())).await;
-        report.note("all is mended");
+        report.log("all is mended");
         for fault in faults {
             repair(&mut site, fault).unwrap();
         }
         let active =
-            wait_for_active_scheduler(&mut site.schedulers, ONE_ACTIVE_WITHIN).await;
-        report.note(&format!(
+            wait_for_active_scheduler(&mut site.schedulers, ACTIVE_SCHEDULER_TIMEOUT)
+                .await;
+        report.log(&format!(
             "scheduler {active} is active, and the other stands by"
         ));
-        status = site.settled().await;
+        status = site.wait_until_settled().await;
         witness.members_are_at(client_urls(&status), Some(tls.clone()));
         let observations = witness.finish().await.unwrap();
-        report.note(&observations.summary());
+        report.log(&observations.summary());
         observations.check().unwrap();
-        assert_eq!(site.shell.run(MEMORY_RESTARTS), "");
+        assert_eq!(site.shell.run(GREP_MEMORY_RESTARTS), "");
     }
     // Retry both commands, since each is refused while an automatic backup or verification runs.
     // `verify` also compares the continuous backup's segments with the cluster.
@@ -132,13 +133,13 @@ async fn nothing_is_lost_and_nothing_stays_open() {
                 !text.is_empty()
             });
     }
-    report.note(&site.shell.run("dcos-etcd backup list"));
-    assert_eq!(site.shell.run(MEMORY_RESTARTS), "");
+    report.log(&site.shell.run("dcos-etcd backup list"));
+    assert_eq!(site.shell.run(GREP_MEMORY_RESTARTS), "");
 }
 
 /// Deletes the keys that the previous round's checking clients wrote, and compacts the history once
 /// it is large.
-async fn clear(client: &Client) {
+async fn delete_keys_and_compact(client: &Client) {
     const HISTORY_BYTES: i64 = 400 << 20;
     let all = || Some(DeleteOptions::new().with_prefix());
     let deleted =
@@ -154,7 +155,7 @@ async fn clear(client: &Client) {
     }
 }
 
-async fn break_something(
+async fn inject_random_fault(
     site: &mut Site,
     client: &Client,
     rng: &mut Rng,
@@ -192,11 +193,11 @@ async fn break_something(
             load::range_delete(client, rng.usize(1_000..60_000)).await,
             None,
         ),
-        _ => break_cluster(site, scheduler, rng),
+        _ => inject_cluster_fault(site, scheduler, rng),
     }
 }
 
-fn break_cluster(
+fn inject_cluster_fault(
     site: &mut Site,
     scheduler: usize,
     rng: &mut Rng,
@@ -206,8 +207,8 @@ fn break_cluster(
     let host = *service.cluster.agents()[agent].config().address.ip();
     let lease = service.cluster.lease();
     match rng.u8(..14) {
-        0..=2 => cut_something(service, host, rng),
-        3 | 4 => cut_something(service, lease.ip(ZOOKEEPER_HOST), rng),
+        0..=2 => cut_random_links(service, host, rng),
+        3 | 4 => cut_random_links(service, lease.ip(ZOOKEEPER_HOST), rng),
         5 => signal(service, agent, "etcd", Signal::KILL),
         6 => signal(service, agent, "etcd-executor", Signal::KILL),
         7 => signal(service, agent, "etcd", Signal::STOP),
@@ -216,7 +217,7 @@ fn break_cluster(
             let what = format!("the agent on {host} is killed");
             (what, Some(InjectedFault::AgentIsDown(agent)))
         }
-        9..=11 => cut_something(service, lease.ip(SCHEDULER_HOSTS[scheduler]), rng),
+        9..=11 => cut_random_links(service, lease.ip(SCHEDULER_HOSTS[scheduler]), rng),
         _ => {
             let pod = rng.u8(..3);
             let command = match rng.u8(..4) {
@@ -238,7 +239,7 @@ fn break_cluster(
 /// Cuts the network from the host `from` to one or all of the hosts that it talks to, in one or
 /// both directions. Traffic from the test machine, which runs the master, the backup store and the
 /// clients, is never cut, so that its routes stay unchanged.
-fn cut_something(
+fn cut_random_links(
     service: &mut Service,
     from: Ipv4Addr,
     rng: &mut Rng,
@@ -281,7 +282,7 @@ fn cut_something(
 
 fn cut(service: &Service, from: Ipv4Addr, to: Ipv4Addr) -> Result<()> {
     let network = service.cluster.lease().network().context("no network")?;
-    network.cut(from, to, service.root())
+    network.add_blackhole(from, to, service.root())
 }
 
 fn signal(
@@ -308,8 +309,9 @@ fn repair(site: &mut Site, fault: InjectedFault) -> Result<()> {
     match fault {
         InjectedFault::Cut(cuts) => {
             let network = service.cluster.lease().network().context("no network")?;
-            cuts.into_iter()
-                .try_for_each(|(from, to)| network.remove_cut(from, to, service.root()))
+            cuts.into_iter().try_for_each(|(from, to)| {
+                network.remove_blackhole(from, to, service.root())
+            })
         }
         InjectedFault::Frozen(pid) => {
             let _ = service.signal(pid, Signal::CONT);

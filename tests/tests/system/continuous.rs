@@ -20,7 +20,7 @@ use rustix::process::Signal;
 use serde_json::json;
 use tokio::time::sleep;
 
-use crate::keys::{json, refused, retry_until_ok};
+use crate::keys::{assert_refused, json, retry_until_ok};
 
 /// The age key that encrypts the backups. It encodes the bytes 0 to 31.
 pub(crate) const KEY: &str =
@@ -49,10 +49,14 @@ impl ContinuousBackupSite {
     }
 
     async fn with_members(count: u8) -> Self {
-        ContinuousBackupSite::on(Service::on_agents(count).await.unwrap(), count).await
+        ContinuousBackupSite::with_service(
+            Service::on_agents(count).await.unwrap(),
+            count,
+        )
+        .await
     }
 
-    async fn on(mut service: Service, count: u8) -> Self {
+    async fn with_service(mut service: Service, count: u8) -> Self {
         service.set_option("node", "count", json!(count));
         let (store, credentials) =
             (service.root().join("store"), service.root().join("key"));
@@ -176,8 +180,8 @@ async fn a_key_that_no_full_backup_has_is_found_and_restored() {
             .await,
         "morning"
     );
-    refused(&site.operator, "backup get latest /app/a", "has no key").await;
-    refused(&site.operator, "restore --at 2d --yes", "does not cover").await;
+    assert_refused(&site.operator, "backup get latest /app/a", "has no key").await;
+    assert_refused(&site.operator, "restore --at 2d --yes", "does not cover").await;
     let diff = site
         .run_cli(&format!("backup diff --revision {changed_revision} /app/"))
         .await;
@@ -237,13 +241,13 @@ async fn interruptions_leave_no_silent_gap() {
     let missed = site.put("key", "missed").await;
     site.restart_scheduler().await;
     assert_eq!(site.wait_until_stored(missed).await.len(), 1);
-    refused(
+    assert_refused(
         &site.operator,
         &format!("backup get key --at {meanwhile}"),
         "no exact time",
     )
     .await;
-    refused(
+    assert_refused(
         &site.operator,
         &format!("backup get key --at {before}"),
         "no exact time",
@@ -293,7 +297,7 @@ async fn interruptions_leave_no_silent_gap() {
     site.put("key", "later").await;
     let name = segment.file_name().unwrap().to_str().unwrap();
     fs::write(&segment, vec![0; fs::read(&segment).unwrap().len()]).unwrap();
-    refused(
+    assert_refused(
         &site.operator,
         &format!("backup get key --revision {lost}"),
         name,

@@ -15,7 +15,7 @@ const TIMEOUT_EXIT_CODE: i32 = 124;
 
 struct Pipeline {
     shell: Shell,
-    apply: String,
+    apply_command: String,
 }
 
 impl Pipeline {
@@ -32,7 +32,10 @@ impl Pipeline {
             "env PYTHONUNBUFFERED=1 DCOS_BASE_URL=$DCOS_URL DCOS_AUTH_TOKEN=$DCOS_ACS_TOKEN '{}' apply --yes",
             tool.display()
         );
-        Pipeline { shell, apply }
+        Pipeline {
+            shell,
+            apply_command: apply,
+        }
     }
 
     fn set_options(&self, options: &Value) {
@@ -43,9 +46,10 @@ impl Pipeline {
     /// tool exits. Asserts that the rollout has finished by that time.
     fn apply(&self, options: &Value) -> ServiceStatus {
         self.set_options(options);
-        let text = self
-            .shell
-            .run(&format!("{} >&2; dcos-etcd status --json", self.apply));
+        let text = self.shell.run(&format!(
+            "{} >&2; dcos-etcd status --json",
+            self.apply_command
+        ));
         let status: ServiceStatus = serde_json::from_str(&text).unwrap();
         assert!(is_healthy(&status), "{text}");
         assert!(status.plans.iter().all(|plan| !plan.has_work()), "{text}");
@@ -57,7 +61,9 @@ impl Pipeline {
     /// it.
     fn apply_without_success(&self, options: &Value, error: &str) {
         self.set_options(options);
-        let output = self.shell.output(&format!("timeout 40 {}", self.apply));
+        let output = self
+            .shell
+            .output(&format!("timeout 40 {}", self.apply_command));
         assert_eq!(output.status.code(), Some(TIMEOUT_EXIT_CODE), "{output:?}");
         let plan = self.shell.wait_for(
             r#"curl -s -w %{http_code} -H "Authorization: token=$DCOS_ACS_TOKEN" $DCOS_URL/service/etcd/v1/plans/deploy"#,

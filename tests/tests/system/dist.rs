@@ -32,7 +32,7 @@ const BUILD_STAND_IN_DLL: &str =
     ld -m i386pep --shared --entry 0 -o bcryptprimitives.dll forward.def";
 
 /// Returns the path of a release file, after checking the file against `SHA256SUMS`.
-pub(crate) fn file(name: &str) -> PathBuf {
+pub(crate) fn verified_release_file(name: &str) -> PathBuf {
     let check = format!("grep -F ' {name}' SHA256SUMS | sha256sum --check --quiet");
     let checked = Command::new("sh")
         .args(["-c", &check])
@@ -47,7 +47,7 @@ fn unpack(platform: &str, destination: &Path) -> PathBuf {
     assert!(
         Command::new("tar")
             .arg("-xf")
-            .arg(file(&format!("{name}.tar.gz")))
+            .arg(verified_release_file(&format!("{name}.tar.gz")))
             .current_dir(destination)
             .status()
             .unwrap()

@@ -24,7 +24,7 @@ const MANUAL: &str = include_str!("../../../docs/operations/backup.md");
 const DATABASE_MB: u32 = 48;
 
 /// How many bytes of the response the proxy reads before it injects its fault.
-const FAULT_AFTER: usize = 1 << 20;
+const FAULT_OFFSET_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -47,10 +47,10 @@ async fn proxy(listener: &TcpListener, service: &Service, fault: Fault) {
     let head = head.replacen("HTTP/1.1", "HTTP/1.0", 1);
     backend.write_all(head.as_bytes()).await.unwrap();
 
-    let mut first_bytes = vec![0; FAULT_AFTER];
+    let mut first_bytes = vec![0; FAULT_OFFSET_BYTES];
     backend.read_exact(&mut first_bytes).await.unwrap();
     match fault {
-        Fault::FlippedByte => first_bytes[FAULT_AFTER - 1] ^= 1,
+        Fault::FlippedByte => first_bytes[FAULT_OFFSET_BYTES - 1] ^= 1,
         Fault::MemberKilled => {
             let member = service.process_on("etcd", 0).unwrap();
             service.signal(member, Signal::KILL).unwrap();

@@ -31,12 +31,12 @@ use etcd_tests::scheduler::PATIENCE;
 
 use self::faults::Fault;
 use self::hosts::Site;
-use self::policy::{DECIDED_WITHIN, MemberWatch};
+use self::policy::{DECISION_TIMEOUT, MemberWatch};
 
 /// The time after the injection by which the verdict must reflect the fault.
-const REPORTED_WITHIN: Duration = Duration::from_secs(20);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The time after the injection by which the status must recommend a next step.
-const ADVISED_WITHIN: Duration = Duration::from_secs(45);
+const ADVICE_TIMEOUT: Duration = Duration::from_secs(45);
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -51,8 +51,8 @@ enum InjectionTime {
 /// status was read.
 struct Sample {
     status: ServiceStatus,
-    before: BTreeSet<usize>,
-    after: BTreeSet<usize>,
+    writable_before: BTreeSet<usize>,
+    writable_after: BTreeSet<usize>,
 }
 
 impl Sample {
@@ -73,20 +73,21 @@ impl Sample {
             .collect();
         format!(
             "{:?}, writes on agents {:?}, {faults:#?}",
-            self.status.verdict, self.after
+            self.status.verdict, self.writable_after
         )
     }
 
     /// Asserts that the verdict agrees with the observer's writes. The status and the writes are
     /// not simultaneous, so only results that hold both before and after the status count.
     fn check(&self, victims: &[usize]) {
-        let takes_writes =
-            |agent| self.before.contains(agent) || self.after.contains(agent);
+        let takes_writes = |agent| {
+            self.writable_before.contains(agent) || self.writable_after.contains(agent)
+        };
         let verdict = self.status.verdict;
-        if self.before.is_empty() && self.after.is_empty() {
+        if self.writable_before.is_empty() && self.writable_after.is_empty() {
             assert_eq!(verdict, Verdict::Down, "missed outage: {}", self.describe());
         }
-        if !self.before.is_disjoint(&self.after) {
+        if !self.writable_before.is_disjoint(&self.writable_after) {
             assert_ne!(verdict, Verdict::Down, "false outage: {}", self.describe());
         }
         if !victims.iter().all(takes_writes) {
@@ -112,8 +113,9 @@ async fn sample(site: &Site, previous: Option<Sample>) -> Sample {
     );
     Sample {
         status,
-        before: previous.map_or_else(|| after.clone(), |previous| previous.after),
-        after,
+        writable_before: previous
+            .map_or_else(|| after.clone(), |previous| previous.writable_after),
+        writable_after: after,
     }
 }
 
@@ -140,17 +142,17 @@ async fn run(fault: Fault) {
         let elapsed = injected_at.elapsed();
         last = sample(&site, Some(last)).await;
         watch.observe(&site, &last);
-        if elapsed >= REPORTED_WITHIN {
+        if elapsed >= REPORT_TIMEOUT {
             last.check(&victims);
         }
-        if elapsed >= ADVISED_WITHIN {
+        if elapsed >= ADVICE_TIMEOUT {
             break;
         }
     }
     assert_advised(&site, fault, &last);
 
     if has_replace_after {
-        while !watch.has_seen_replacement() && injected_at.elapsed() < DECIDED_WITHIN {
+        while !watch.has_seen_replacement() && injected_at.elapsed() < DECISION_TIMEOUT {
             fault.sustain(&mut site);
             last = sample(&site, Some(last)).await;
             watch.observe(&site, &last);
@@ -223,7 +225,7 @@ async fn wait_until_fault_clears(site: &Site, fault: Fault, mut last: Sample) {
     let (repaired_at, mut serving_since) = (Instant::now(), None);
     loop {
         last = sample(site, Some(last)).await;
-        let are_all_back = last.after.len() >= 3;
+        let are_all_back = last.writable_after.len() >= 3;
         if are_all_back
             && last.faults().iter().all(|fault| {
                 [Code::RepeatedCrashes, Code::Flapping].contains(&fault.code)
@@ -233,7 +235,7 @@ async fn wait_until_fault_clears(site: &Site, fault: Fault, mut last: Sample) {
         }
         serving_since = are_all_back.then(|| serving_since.unwrap_or_else(Instant::now));
         let is_late =
-            serving_since.is_some_and(|since| since.elapsed() > fault.clears_within());
+            serving_since.is_some_and(|since| since.elapsed() > fault.clear_timeout());
         assert!(
             !is_late && repaired_at.elapsed() < PATIENCE,
             "not gone: {}",

@@ -18,7 +18,7 @@ const GET_FROM_LAST_BACKUP: &str =
 struct Site {
     service: Service,
     shell: Shell,
-    before: ServiceStatus,
+    status_before_fault: ServiceStatus,
 }
 
 impl Site {
@@ -35,13 +35,16 @@ impl Site {
         Site {
             service,
             shell,
-            before,
+            status_before_fault: before,
         }
     }
 
     fn set_power(&mut self, pods: &[&str], is_on: bool) {
         for pod in pods {
-            let number = self.service.agent_of(&self.before, pod).unwrap();
+            let number = self
+                .service
+                .agent_of(&self.status_before_fault, pod)
+                .unwrap();
             let agent = &mut self.service.cluster.agents()[number];
             if is_on {
                 agent.start_again().unwrap();
@@ -71,7 +74,7 @@ impl Site {
     }
 }
 
-fn from_manual(prefix: &str) -> &'static str {
+fn manual_line(prefix: &str) -> &'static str {
     MANUAL
         .lines()
         .map(str::trim)
@@ -85,11 +88,11 @@ async fn a_fenced_restore_works_at_the_first_attempt() {
         let mut site = Site::start(agents).await;
         site.set_power(&["etcd-2"], false);
         site.wait_for_conditions(Code::AgentUnreachable, 1).await;
-        let restore = from_manual("dcos-etcd restore latest --fenced etcd-2");
+        let restore = manual_line("dcos-etcd restore latest --fenced etcd-2");
         let preview = site.shell.run(&format!("{restore} --dry-run"));
         assert!(!preview.contains("is staged while"), "{preview}");
         site.shell.run(&format!("{restore} --yes"));
-        let url = site.before.pods[0].client_url.clone().unwrap();
+        let url = site.status_before_fault.pods[0].client_url.clone().unwrap();
         site.shell
             .wait_for(&format!("etcdctl --endpoints {url} get /key"), |value| {
                 value.contains("monday")
@@ -120,7 +123,7 @@ async fn hosts_that_are_lost_with_the_state_can_be_given_up() {
         .wait_for("dcos-etcd reseed etcd-0 --yes", |answer| {
             answer.contains("has started")
         });
-    let url = site.before.pods[0].client_url.clone().unwrap();
+    let url = site.status_before_fault.pods[0].client_url.clone().unwrap();
     site.shell
         .wait_for(&format!("etcdctl --endpoints {url} get /key"), |value| {
             value.contains("tuesday")
@@ -133,14 +136,14 @@ async fn the_newer_data_of_fenced_hosts_outlasts_a_reseed() {
     for agents in [3, 5] {
         let mut site = Site::start(agents).await;
         site.set_power(&["etcd-0"], false);
-        let url = site.before.pods[1].client_url.clone().unwrap();
+        let url = site.status_before_fault.pods[1].client_url.clone().unwrap();
         site.shell.wait_for(
             &format!("etcdctl --endpoints {url} put /newest wednesday"),
             |answer| answer == "OK\n",
         );
         site.set_power(&FENCED, false);
         site.set_power(&["etcd-0"], true);
-        let reseed = from_manual("dcos-etcd reseed etcd-0 --fenced");
+        let reseed = manual_line("dcos-etcd reseed etcd-0 --fenced");
         site.shell.wait_for(&format!("{reseed} --yes"), |answer| {
             answer.contains("has started")
         });
@@ -204,13 +207,16 @@ async fn a_host_that_dies_during_the_switch_does_not_hold_up_the_rollback() {
     });
 
     site.shell.run("dcos-etcd plan stop restore");
-    let url = site.before.pods[0].client_url.clone().unwrap();
+    let url = site.status_before_fault.pods[0].client_url.clone().unwrap();
     site.shell
         .wait_for(&format!("etcdctl --endpoints {url} get /key"), |value| {
             value.contains("tuesday")
         });
     site.set_power(&["etcd-2"], true);
-    assert_eq!(member_ids(&site.shell.healthy(3)), member_ids(&site.before));
+    assert_eq!(
+        member_ids(&site.shell.healthy(3)),
+        member_ids(&site.status_before_fault)
+    );
 }
 
 #[tokio::test]
@@ -218,7 +224,7 @@ async fn a_scheduler_without_state_does_not_start_the_replaced_cluster() {
     const FENCED: [&str; 2] = ["etcd-1", "etcd-2"];
     let mut site = Site::start(5).await;
     site.set_power(&FENCED, false);
-    let reseed = from_manual("dcos-etcd reseed etcd-0 --fenced");
+    let reseed = manual_line("dcos-etcd reseed etcd-0 --fenced");
     site.shell.wait_for(&format!("{reseed} --yes"), |answer| {
         answer.contains("has started")
     });
@@ -228,7 +234,7 @@ async fn a_scheduler_without_state_does_not_start_the_replaced_cluster() {
     site.set_power(&FENCED, true);
     site.wait_for_conditions(Code::VolumeUnread, 2).await;
 
-    let replaced = std::mem::replace(&mut site.before, current);
+    let replaced = std::mem::replace(&mut site.status_before_fault, current);
     site.set_power(&["etcd-0", "etcd-1", "etcd-2"], false);
     site.wait_for_conditions(Code::AgentUnreachable, 3).await;
     lose_state(&mut site.service);
@@ -238,7 +244,7 @@ async fn a_scheduler_without_state_does_not_start_the_replaced_cluster() {
             .any(|row| row.contains("retained") && row.contains("index"))
             && status.contains("ran later")
     });
-    for status in [&replaced, &site.before] {
+    for status in [&replaced, &site.status_before_fault] {
         assert!(
             table.contains(status.cluster.cluster_id.as_ref().unwrap()),
             "{table}"
@@ -248,7 +254,10 @@ async fn a_scheduler_without_state_does_not_start_the_replaced_cluster() {
 
     site.set_power(&["etcd-0", "etcd-1", "etcd-2"], true);
     assert_eq!(site.value().await, "wednesday");
-    assert_eq!(member_ids(&site.shell.healthy(3)), member_ids(&site.before));
+    assert_eq!(
+        member_ids(&site.shell.healthy(3)),
+        member_ids(&site.status_before_fault)
+    );
 }
 
 #[tokio::test]
@@ -260,7 +269,7 @@ async fn fenced_volumes_take_over_from_a_survivor_that_dies_in_the_reseed() {
     site.shell.healthy(3);
     site.set_power(&FENCED, false);
     site.wait_for_conditions(Code::AgentUnreachable, 2).await;
-    let reseed = from_manual("dcos-etcd reseed etcd-0 --fenced");
+    let reseed = manual_line("dcos-etcd reseed etcd-0 --fenced");
     site.shell
         .wait_for(&format!("{reseed} --yes 2>&1"), |answer| {
             !answer.contains("Cannot restore")
@@ -273,8 +282,8 @@ async fn fenced_volumes_take_over_from_a_survivor_that_dies_in_the_reseed() {
     site.service.start_scheduler(None).unwrap();
 
     site.set_power(&FENCED, true);
-    let host = site.before.pods[0].host.clone().unwrap();
-    let gone = from_manual("dcos-etcd agent gone HOST").replace("HOST", &host);
+    let host = site.status_before_fault.pods[0].host.clone().unwrap();
+    let gone = manual_line("dcos-etcd agent gone HOST").replace("HOST", &host);
     site.shell.wait_for("dcos-etcd status --json", |status| {
         status.contains(&format!("`agent gone {host}`"))
     });
@@ -296,7 +305,12 @@ async fn fenced_volumes_take_over_from_a_survivor_that_dies_in_the_reseed() {
     let advised: Vec<&str> = advised.split_whitespace().collect();
     site.shell
         .run(&format!("dcos-etcd {} --yes", advised.join(" ")));
-    let urls = [1, 2].map(|pod| site.before.pods[pod].client_url.clone().unwrap());
+    let urls = [1, 2].map(|pod| {
+        site.status_before_fault.pods[pod]
+            .client_url
+            .clone()
+            .unwrap()
+    });
     site.shell.wait_for(
         &format!("etcdctl --endpoints {} get /key", urls.join(",")),
         |value| value.contains("tuesday"),

@@ -55,7 +55,7 @@ async fn delete(client: &Client, prefix: &str) {
 
 /// Returns each key below `prefix` with its value and its etcd version, which counts the writes to
 /// the key.
-async fn all(client: &Client, prefix: &str) -> BTreeMap<String, (String, i64)> {
+async fn get_prefix(client: &Client, prefix: &str) -> BTreeMap<String, (String, i64)> {
     let all = || Some(GetOptions::new().with_prefix());
     let answer =
         retry_until_ok(async || client.kv_client().get(prefix, all()).await).await;
@@ -76,7 +76,11 @@ pub(crate) async fn json<T: DeserializeOwned>(
     serde_json::from_str(&text).unwrap()
 }
 
-pub(crate) async fn refused(operator: &CommandLine, command: &str, expected: &str) {
+pub(crate) async fn assert_refused(
+    operator: &CommandLine,
+    command: &str,
+    expected: &str,
+) {
     let output = operator.run(command).await.unwrap();
     assert!(
         output.code != 0 && output.error.contains(expected),
@@ -84,7 +88,7 @@ pub(crate) async fn refused(operator: &CommandLine, command: &str, expected: &st
     );
 }
 
-fn named(keys: &Tally, remark: KeyRemark) -> BTreeSet<String> {
+fn keys_with_remark(keys: &Tally, remark: KeyRemark) -> BTreeSet<String> {
     let groups = keys.named.iter().filter(|it| it.why == remark);
     groups.flat_map(|it| it.keys.clone()).collect()
 }
@@ -143,7 +147,7 @@ async fn restore_while_client_writes(client: &Client, operator: &CommandLine) {
         (preview.keys.added, preview.keys.writes()),
         (10_000, 10_000)
     );
-    assert!(all(client, "/app/").await.is_empty());
+    assert!(get_prefix(client, "/app/").await.is_empty());
 
     put(client, &key(1), "theirs").await;
     let should_stop = Arc::new(AtomicBool::new(false));
@@ -158,8 +162,8 @@ async fn restore_while_client_writes(client: &Client, operator: &CommandLine) {
     written.insert(key(1));
 
     let (now, named) = (
-        all(client, "/").await,
-        named(&restore.keys, KeyRemark::Changed),
+        get_prefix(client, "/").await,
+        keys_with_remark(&restore.keys, KeyRemark::Changed),
     );
     for key in &written {
         assert_eq!(now[key].0, "theirs", "{key}");
@@ -215,12 +219,12 @@ async fn assert_restore_completes(
     let output = output.expect("the restore does not end").unwrap();
     assert!(output.status.success(), "{output:?}");
     let restore: PartialRestore = serde_json::from_slice(&output.stdout).unwrap();
-    let current = all(client, "/app/").await;
+    let current = get_prefix(client, "/app/").await;
     for number in (0..KEYS).filter(|it| !other_clients_keys.contains(&key(*it))) {
         assert_eq!(current[&key(number)], (format!("old-{number}"), 1));
     }
     assert_eq!(restore.keys.added as usize, KEYS - other_clients_keys.len());
-    named(&restore.keys, KeyRemark::Changed)
+    keys_with_remark(&restore.keys, KeyRemark::Changed)
 }
 
 /// How often a test tries to interrupt a restore. On a slow machine, the interruption may come too
@@ -235,7 +239,7 @@ async fn the_scheduler_is_killed(
     for _ in 0..TRIES {
         let command = start_restore_until_first_key(client, operator).await;
         service.kill_scheduler().unwrap();
-        let was_in_time = all(client, "/app/").await.len() < KEYS / 2;
+        let was_in_time = get_prefix(client, "/app/").await.len() < KEYS / 2;
         // Change two keys that the restore has already written, and one that it has not reached
         // yet.
         let other_clients_keys = [0, 1, KEYS - 1].map(key);
@@ -252,7 +256,7 @@ async fn the_scheduler_is_killed(
             assert_restore_completes(command, client, &other_clients_keys).await,
             other_clients_keys.clone().into()
         );
-        let now = all(client, "/app/").await;
+        let now = get_prefix(client, "/app/").await;
         let values = other_clients_keys.map(|key| now.get(&key).map(|it| it.0.as_str()));
         assert_eq!(values, [Some("theirs"), None, Some("theirs")]);
         return;
@@ -305,13 +309,13 @@ async fn an_operator_looks_into_backups_and_finds_who_fills_the_database() {
     let status = service.wait_until_healthy().await.unwrap();
     let mut client = etcd::client(&status).await.unwrap();
     let operator = service.command_line().unwrap();
-    refused(
+    assert_refused(
         &operator,
         "partial-restore status",
         "there was no partial restore",
     )
     .await;
-    refused(
+    assert_refused(
         &operator,
         "backup keys latest",
         "there is no complete backup",
@@ -362,7 +366,7 @@ async fn inspect_backups(service: &Service, operator: &CommandLine) {
         1
     );
     assert_eq!(run_cli("backup get latest /app/deleted").await, "secret");
-    refused(operator, "backup get latest /app/", "has no key /app/").await;
+    assert_refused(operator, "backup get latest /app/", "has no key /app/").await;
     let diff = run_cli("backup diff latest /app/ --values").await;
     let counts = "1 added, 1 changed, 3 deleted, 1 the same.\nadded    /app/added";
     assert!(
@@ -409,7 +413,7 @@ async fn inspect_backups(service: &Service, operator: &CommandLine) {
 /// beforehand.
 async fn restore_prefix_and_undo(client: &Client, operator: &CommandLine, lease: i64) {
     let values = async || {
-        let all = all(client, "/").await.into_iter();
+        let all = get_prefix(client, "/").await.into_iter();
         all.map(|(key, (value, _))| format!("{key}={value} "))
             .collect::<String>()
     };
@@ -430,8 +434,8 @@ async fn restore_prefix_and_undo(client: &Client, operator: &CommandLine, lease:
     let preview = "restore latest --prefix /app/ --with-leased --dry-run";
     let preview = operator.succeed(preview).await.unwrap();
     assert!(preview.contains("2 added"), "{preview}");
-    refused(operator, "restore latest --prefix /app/", "--yes").await;
-    refused(
+    assert_refused(operator, "restore latest --prefix /app/", "--yes").await;
+    assert_refused(
         operator,
         "restore latest --prefix /app/ --revision 99 --yes",
         "in the future",
@@ -506,7 +510,7 @@ async fn fill_database_and_check_usage(
         below.contains("\n/app/lease/ ") && !below.contains("/logs/"),
         "{below}"
     );
-    refused(operator, "usage --depth 0", "depth must be").await;
+    assert_refused(operator, "usage --depth 0", "depth must be").await;
 
     let started = Instant::now();
     let page = loop {
@@ -526,7 +530,7 @@ async fn fill_database_and_check_usage(
     // into the quota.
     operator.succeed("backup create").await.unwrap();
     delete(client, "/logs/").await;
-    refused(
+    assert_refused(
         operator,
         "restore latest --prefix /logs/ --yes",
         "Raise etcd.quota",

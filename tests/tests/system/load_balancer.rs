@@ -13,7 +13,7 @@ pub(crate) const BALANCER: &str = concat!(
     "/../packages/dcos-etcd/etcd-balancer"
 );
 
-fn run_recipe(etcd_version: &str, mode: &str) {
+fn run_balancer_script(etcd_version: &str, mode: &str) {
     let cache = etcd_local::cache_directory().unwrap();
     let exports =
         applications::ensure_packages(&cache, &|step| println!("{step}")).unwrap();
@@ -36,15 +36,15 @@ fn run_recipe(etcd_version: &str, mode: &str) {
 
 #[test]
 fn clients_leave_a_hung_member_with_mtls_and_authentication() {
-    run_recipe("3.7", "mtls");
+    run_balancer_script("3.7", "mtls");
 }
 
 #[test]
 fn clients_leave_a_hung_member_during_a_tls_switch() {
-    run_recipe("3.6", "both");
+    run_balancer_script("3.6", "both");
 }
 
 #[test]
 fn clients_leave_a_hung_member_without_tls() {
-    run_recipe("3.5", "http");
+    run_balancer_script("3.5", "http");
 }

@@ -52,7 +52,7 @@ fn hosts(status: &ServiceStatus) -> Vec<&str> {
     hosts.collect()
 }
 
-fn reason(status: &ServiceStatus) -> &str {
+fn waiting_reason(status: &ServiceStatus) -> &str {
     let waiting = status.waiting.as_ref();
     waiting.map_or("", |waiting| &waiting.text)
 }
@@ -100,7 +100,7 @@ async fn most_hosts_are_lost_with_it() {
 
     service.start_scheduler(None).unwrap();
     let is_reported = |status: &ServiceStatus| {
-        let text = reason(status);
+        let text = waiting_reason(status);
         text.contains("no agent shows the volume of etcd-1, etcd-2")
             && text.contains("run `debug reservations --release`")
     };
@@ -163,8 +163,9 @@ async fn a_new_cluster_takes_the_place_of_what_was_shown() {
     service.start_scheduler(None).unwrap();
     // Wait for this message first, because until it appears the master may still be waiting for its
     // agents.
-    let is_reported =
-        |status: &ServiceStatus| reason(status).contains("no agent shows the volume");
+    let is_reported = |status: &ServiceStatus| {
+        waiting_reason(status).contains("no agent shows the volume")
+    };
     service.wait_for("it is shown", is_reported).await.unwrap();
     service.kill_scheduler().unwrap();
     service.set_option("service", "new_cluster", json!(true));
@@ -186,10 +187,10 @@ async fn the_last_member_is_stopped_as_the_status_says() {
         service.cluster.add_agent().unwrap();
     }
     service.start_scheduler(None).unwrap();
-    let is_reported = |status: &ServiceStatus| reason(status).contains("`curl ");
+    let is_reported = |status: &ServiceStatus| waiting_reason(status).contains("`curl ");
     let what = "the status names the command";
     let status = service.wait_for(what, is_reported).await.unwrap();
-    let command = reason(&status)
+    let command = waiting_reason(&status)
         .split('`')
         .find(|it| it.starts_with("curl "));
     let master = service.cluster.master_address().to_string();
@@ -201,7 +202,7 @@ async fn the_last_member_is_stopped_as_the_status_says() {
     assert!(output.status.success(), "{teardown_command}: {output:?}");
 
     let has_stopped = |status: &ServiceStatus| {
-        let reason = reason(status);
+        let reason = waiting_reason(status);
         reason.contains("no backup has, run `debug reservations --release`")
     };
     let what = "only the volume is left";
@@ -230,7 +231,7 @@ async fn the_volumes_of_a_scale_in_do_not_count_as_members() {
     service.set_option("node", "count", json!(1));
     lose_quorum_and_store(&mut service, &before).await;
     let asks_for_three =
-        |status: &ServiceStatus| reason(status).contains("node.count = 3");
+        |status: &ServiceStatus| waiting_reason(status).contains("node.count = 3");
     service
         .wait_for("it asks for three members", asks_for_three)
         .await

@@ -39,7 +39,7 @@ fn final_screen(shell: &Shell) -> String {
     screen.trim_end().trim_end_matches("END").to_owned()
 }
 
-fn no_word_is_broken(shell: &Shell) {
+fn assert_no_word_is_wrapped(shell: &Shell) {
     let words = |columns, line| -> Vec<String> {
         // Remove digits, because ages and Raft indexes differ between two runs.
         let screen = in_terminal(shell, columns, line)
@@ -82,28 +82,28 @@ struct Recording {
 }
 
 impl Recording {
-    fn screen(&mut self, name: &'static str, line: &str, expected: &str) {
-        self.keep(name, in_terminal(&self.shell, 110, line), expected);
+    fn run_and_record(&mut self, name: &'static str, line: &str, expected: &str) {
+        self.assert_and_record(name, in_terminal(&self.shell, 110, line), expected);
     }
 
     /// Records a command's output with its progress rows. It sets `TERM=dumb`, because a normal
     /// terminal would erase those rows at the end.
-    fn with_progress(&mut self, name: &'static str, line: &str) {
-        self.screen(
+    fn record_with_progress(&mut self, name: &'static str, line: &str) {
+        self.run_and_record(
             name,
             &format!("TERM=dumb {line}"),
             "is complete. 3 of 3 voters healthy",
         );
     }
 
-    fn keep(&mut self, name: &'static str, output: String, expected: &str) {
+    fn assert_and_record(&mut self, name: &'static str, output: String, expected: &str) {
         println!("{output}");
         assert!(output.contains(expected), "{name} lacks {expected:?}");
         self.outputs.insert(name, output);
     }
 
     fn quickstart(&mut self) {
-        self.keep(
+        self.assert_and_record(
             "install",
             self.shell
                 .run("dcos package install etcd --yes | grep -v '^By Deploying'"),
@@ -111,24 +111,24 @@ impl Recording {
         );
         self.shell.run("dcos etcd plan watch deploy");
         self.shell.healthy(3);
-        self.screen("status", "dcos-etcd status", "3 of 3 voters healthy");
-        self.screen(
+        self.run_and_record("status", "dcos-etcd status", "3 of 3 voters healthy");
+        self.run_and_record(
             "put-get",
             "etcdctl put hello world && etcdctl get hello",
             "world",
         );
-        self.screen("member-list", "dcos-etcd member list", "leader");
-        self.screen(
+        self.run_and_record("member-list", "dcos-etcd member list", "leader");
+        self.run_and_record(
             "replace-dry-run",
             "dcos-etcd pod replace etcd-2 --dry-run",
             "Dry run",
         );
-        self.with_progress("replace", "dcos etcd pod replace etcd-2 --wait");
-        self.with_progress(
+        self.record_with_progress("replace", "dcos etcd pod replace etcd-2 --wait");
+        self.record_with_progress(
             "update",
             "dcos etcd update start --options=config/examples/tuning.json --wait",
         );
-        self.screen("health", "dcos-etcd health", "cluster is healthy");
+        self.run_and_record("health", "dcos-etcd health", "cluster is healthy");
     }
 
     fn restores(&mut self) {
@@ -141,8 +141,8 @@ impl Recording {
         let history = "dcos-etcd backup history /app/config --values";
         self.shell
             .wait_for(history, |changes| changes.contains("bad"));
-        self.screen("backup-history", history, "good");
-        self.screen("backup-list", "dcos-etcd backup list", "Restorable");
+        self.run_and_record("backup-history", history, "good");
+        self.run_and_record("backup-list", "dcos-etcd backup list", "Restorable");
         let point = format!(
             "dcos-etcd restore --prefix /app/ --at-revision {} --dry-run",
             put["header"]["revision"]
@@ -151,13 +151,13 @@ impl Recording {
             include_str!("../../../docs/recovery/point-in-time.md").contains(&point),
             "{point}"
         );
-        self.screen("restore-point-dry-run", &point, "/app/config");
-        self.screen(
+        self.run_and_record("restore-point-dry-run", &point, "/app/config");
+        self.run_and_record(
             "restore-dry-run",
             "dcos-etcd restore latest --dry-run",
             "Dry run",
         );
-        no_word_is_broken(&self.shell);
+        assert_no_word_is_wrapped(&self.shell);
         self.shell.run("dcos-etcd restore latest --yes --wait");
         dcos_shows_the_question_and_live_rows(&self.shell);
     }
@@ -180,8 +180,8 @@ impl Recording {
         self.shell.wait_for("dcos-etcd status", |status| {
             status.contains("reseed etcd-0")
         });
-        self.screen("status-no-quorum", "dcos-etcd status", "Down: no quorum");
-        self.screen("reseed", "dcos-etcd reseed etcd-0 --yes", "has started");
+        self.run_and_record("status-no-quorum", "dcos-etcd status", "Down: no quorum");
+        self.run_and_record("reseed", "dcos-etcd reseed etcd-0 --yes", "has started");
         let watched = in_terminal(&self.shell, 80, "dcos-etcd plan watch restore");
         assert!(
             watched.starts_with("restore (") && watched.contains("(COMPLETE)"),

@@ -45,14 +45,14 @@ impl BrowserSession {
         let signed_in = signed_in.await;
         let cookie = signed_in.headers()[header::SET_COOKIE].to_str().unwrap();
         session.cookie = cookie.split(';').next().unwrap().to_owned();
-        let event_stream = session.ask("news").await;
+        let event_stream = session.get("news").await;
         session._event_stream = event_stream
             .ok()
             .filter(|answer| answer.status().is_success());
         session
     }
 
-    async fn ask(&self, path: &str) -> reqwest::Result<Response> {
+    async fn get(&self, path: &str) -> reqwest::Result<Response> {
         let request = self.client.get(format!("{}{path}", self.url));
         request.header(header::COOKIE, &self.cookie).send().await
     }
@@ -76,7 +76,7 @@ impl BrowserSession {
     /// Returns the part of the overview's HTML that shows the current state, without the history
     /// and events below it.
     async fn text(&self) -> String {
-        let answer = self.retry_until_answered(async || self.ask("").await).await;
+        let answer = self.retry_until_answered(async || self.get("").await).await;
         let text = answer.text().await.unwrap();
         let (current_state, _history) =
             text.split_once("aria-labelledby=\"history\"").unwrap();

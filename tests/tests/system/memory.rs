@@ -16,7 +16,7 @@ use crate::shell::Shell;
 
 /// A write load of `count` values with `value` bytes each.
 struct Load {
-    value: usize,
+    value_bytes: usize,
     count: usize,
 }
 
@@ -24,7 +24,7 @@ struct Load {
 const WRITE_RETRY_LIMIT: Duration = Duration::from_secs(60);
 
 async fn write(status: &ServiceStatus, load: &Load) {
-    let value = "x".repeat(load.value);
+    let value = "x".repeat(load.value_bytes);
     let mut client = etcd::client(status).await.unwrap();
     let started = Instant::now();
     for number in 0..load.count {
@@ -39,7 +39,7 @@ async fn write(status: &ServiceStatus, load: &Load) {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
-    let (count, size) = (load.count, load.value);
+    let (count, size) = (load.count, load.value_bytes);
     println!("{count} values of {size} bytes in {:?}", started.elapsed());
 }
 
@@ -179,7 +179,7 @@ async fn a_start_gets_the_memory_that_its_log_needs() {
     service.start_scheduler(None).unwrap();
     let before = service.wait_until_healthy().await.unwrap();
     let load = Load {
-        value: 1_500_000,
+        value_bytes: 1_500_000,
         count: 220,
     };
     write(&before, &load).await;
@@ -203,7 +203,7 @@ async fn a_start_gets_the_memory_that_its_log_needs() {
     let printed = command_line.succeed("status").await.unwrap();
     assert!(!printed.contains("more memory"), "{printed}");
     let last = etcd::get(&before, "filling/219").await.unwrap();
-    assert_eq!(last.map(|value| value.len()), Some(load.value));
+    assert_eq!(last.map(|value| value.len()), Some(load.value_bytes));
 }
 
 /// Members with little memory may be killed while clients write large values at full speed, but
@@ -214,13 +214,13 @@ async fn small_members_outlive_large_values() {
     service.start_scheduler(None).unwrap();
     let before = service.wait_until_healthy().await.unwrap();
     let load = Load {
-        value: 1_000_000,
+        value_bytes: 1_000_000,
         count: 400,
     };
     write(&before, &load).await;
     service.wait_until_healthy().await.unwrap();
     let last = etcd::get(&before, "filling/399").await.unwrap();
-    assert_eq!(last.map(|value| value.len()), Some(load.value));
+    assert_eq!(last.map(|value| value.len()), Some(load.value_bytes));
 }
 
 /// Guards against a watch from the compaction's revision, which would make a member load all
@@ -290,7 +290,7 @@ async fn copies_beside_the_database_stay_within_the_disk() {
     service.start_scheduler(None).unwrap();
     let before = service.wait_until_healthy().await.unwrap();
     let load = Load {
-        value: 1_000_000,
+        value_bytes: 1_000_000,
         count: 400,
     };
     write(&before, &load).await;

@@ -22,7 +22,7 @@ async fn call_master(service: &UnderClients, call: &Value) {
     );
 }
 
-fn schedule(windows: &Value) -> Value {
+fn update_schedule_call(windows: &Value) -> Value {
     json!({"type": "UPDATE_MAINTENANCE_SCHEDULE",
         "update_maintenance_schedule": {"schedule": {"windows": windows}}})
 }
@@ -39,7 +39,7 @@ async fn the_leader_stops_for_a_window() {
     let start = u64::try_from(now.as_nanos()).unwrap() + 5_000_000_000;
     let window = json!({"machine_ids": [{"hostname": host, "ip": host}],
         "unavailability": {"start": {"nanoseconds": start}}});
-    call_master(&service, &schedule(&json!([window]))).await;
+    call_master(&service, &update_schedule_call(&json!([window]))).await;
     let is_stopped = |status: &ServiceStatus| {
         let waiting = pod(status, &leader).unwrap().waiting.as_ref();
         let others = status.pods.iter().filter(|pod| pod.healthy).count();
@@ -52,7 +52,7 @@ async fn the_leader_stops_for_a_window() {
     assert!(agents.contains("from 20"), "{agents}");
     // Cancel the maintenance, so that the member returns. The test schedules no second window,
     // because a second stopped member would lose the quorum.
-    call_master(&service, &schedule(&json!([]))).await;
+    call_master(&service, &update_schedule_call(&json!([]))).await;
     let (after, longest_gap) = service.wait_until_well().await.unwrap();
     println!("longest gap {} ms", longest_gap.as_millis());
     assert_eq!(member_ids(&after), member_ids(&before));

@@ -31,7 +31,7 @@ impl Shell {
 
     /// Runs `operation` while a client writes new keys, and returns the keys whose writes were
     /// acknowledged.
-    fn under_writer(&self, name: &str, operation: impl FnOnce()) -> Vec<String> {
+    fn write_during(&self, name: &str, operation: impl FnOnce()) -> Vec<String> {
         let acknowledged = std::thread::scope(|scope| {
             let (stop_sender, stop) = mpsc::channel::<()>();
             let writer = scope.spawn(move || {
@@ -156,9 +156,9 @@ pub(crate) fn run_on(machine: &Machine) {
     shell.run_from_readme("etcdctl put hello world");
     back_up_with_curl(&shell);
     let acknowledged = [
-        shell.under_writer("update", || replace_and_update(&shell)),
-        shell.under_writer("tls", || enable_tls(machine, &shell)),
-        shell.under_writer("scale", || shell.grow().unwrap()),
+        shell.write_during("update", || replace_and_update(&shell)),
+        shell.write_during("tls", || enable_tls(machine, &shell)),
+        shell.write_during("scale", || shell.grow().unwrap()),
     ];
 
     shell.run_from_readme("dcos etcd backup create");

@@ -28,7 +28,7 @@ const THIRD_PARTY_METRICS: &str = "etcd_server_leader_changes_seen_total etcd_se
 /// A metric that exists only while the scheduler is waiting for something.
 const WAITING_METRIC: &str = "etcd_scheduler_waiting";
 
-fn names(text: &str) -> BTreeSet<String> {
+fn metric_names_in(text: &str) -> BTreeSet<String> {
     let words = text.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
     let prefixes = ["etcd_", "grpc_server_", "process_"];
     let names = words.filter(|word| prefixes.iter().any(|it| word.starts_with(it)));
@@ -107,7 +107,7 @@ fn alerts_dashboard_and_configuration_pass_promtool() {
 #[tokio::test]
 async fn dashboard_and_alerts_have_their_metrics() {
     let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
-    let required_metrics = names(&format!(
+    let required_metrics = metric_names_in(&format!(
         "{} {ALERTS} {THIRD_PARTY_METRICS}",
         dashboard["panels"]
     ));

@@ -20,14 +20,14 @@ const SNAPSHOT_COUNT: u64 = 100;
 /// How long the test writes nothing just before a Raft snapshot is due. On versions where the
 /// scheduler's health checks commit Raft entries, those checks supply the last few entries within
 /// this time.
-const IDLE_FOR: Duration = Duration::from_secs(20);
+const IDLE_TIME: Duration = Duration::from_secs(20);
 
 /// Returns the binaries of an etcd release: from conda-forge for 3.4, and otherwise built from
 /// etcd's Go modules, which exist only since 3.5.
 ///
 /// These sources limit the oldest versions that can be tested: conda-forge has no 3.4 before 3.4.3,
 /// and the Go module of `etcdctl` 3.5.3 is not available.
-pub(crate) fn release(version: &str) -> EtcdBinaries {
+pub(crate) fn etcd_release(version: &str) -> EtcdBinaries {
     if version.starts_with("3.4.") {
         let dir = crate::conda_peers::binaries("etcd", version);
         let version = version.to_owned();
@@ -68,8 +68,8 @@ async fn pass_a_snapshot_while_idle(
     }
     let started = Instant::now();
     while logs_with(shell, service, "saved snapshot").len() < 3 {
-        assert!(started.elapsed() < 3 * IDLE_FOR, "no Raft snapshot");
-        if started.elapsed() > IDLE_FOR {
+        assert!(started.elapsed() < 3 * IDLE_TIME, "no Raft snapshot");
+        if started.elapsed() > IDLE_TIME {
             etcd::put(status, "filler", "value").await.unwrap();
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -115,7 +115,7 @@ async fn upgrade_during_backups(
 /// Deploys the etcd release `oldest`, kills all members once, and then upgrades to the tested
 /// release of each minor version in `upgrade_path`, with `leader` as the leader.
 async fn run(oldest: &str, upgrade_path: &[&str], leader: &str) {
-    let oldest = release(oldest);
+    let oldest = etcd_release(oldest);
     let upgrade_path: Vec<_> = upgrade_path
         .iter()
         .map(|minor| programs::etcd_of(minor).unwrap())

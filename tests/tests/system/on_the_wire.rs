@@ -28,11 +28,11 @@ use crate::tls::etcdctl;
 
 /// The marker that the client writes. Each value repeats it many times, so that a leak is detected
 /// even if the capture drops packets.
-const VALUE: &str = "this-is-what-a-client-has-written.";
-const COPIES: usize = 2_000;
+const CLIENT_MARKER: &str = "this-is-what-a-client-has-written.";
+const MARKERS_PER_VALUE: usize = 2_000;
 const KEYS: usize = 20;
 /// A marker that the test itself sends in plaintext, to prove that the capture works.
-const CONTROL: &str = "this-is-said-in-the-clear.";
+const CONTROL_MARKER: &str = "this-is-said-in-the-clear.";
 
 /// `ETH_P_ALL` of Linux.
 const ALL_PROTOCOLS: u16 = 3;
@@ -45,7 +45,7 @@ const PACKET_BYTES: usize = 1 << 17;
 /// Captures all packets of this machine, and pipes them to a `grep` that searches for the two
 /// markers.
 struct PacketCapture {
-    found: Lines<BufReader<ChildStdout>>,
+    grep_matches: Lines<BufReader<ChildStdout>>,
     _grep: Child,
 }
 
@@ -64,7 +64,7 @@ impl PacketCapture {
         let mut grep = Command::new("grep")
             .env("LC_ALL", "C")
             .args(["--text", "--only-matching", "--line-buffered"])
-            .args(["-e", VALUE, "-e", CONTROL])
+            .args(["-e", CLIENT_MARKER, "-e", CONTROL_MARKER])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true)
@@ -73,10 +73,13 @@ impl PacketCapture {
         let grep_stdin = grep.stdin.take().unwrap().into_owned_fd().unwrap();
         let found = BufReader::new(grep.stdout.take().unwrap()).lines();
         std::thread::spawn(move || copy_packets(&socket, grep_stdin.into()));
-        PacketCapture { found, _grep: grep }
+        PacketCapture {
+            grep_matches: found,
+            _grep: grep,
+        }
     }
 
-    /// Sends `CONTROL` until the capture sees it, and returns all matches of `VALUE` that were
+    /// Sends `CONTROL_MARKER` until the capture sees it, and returns all matches of `CLIENT_MARKER` that were
     /// captured before it.
     async fn captured_values(mut self) -> Vec<String> {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -84,10 +87,11 @@ impl PacketCapture {
         let (started, mut leaks) = (Instant::now(), Vec::new());
         loop {
             assert!(started.elapsed() < PATIENCE, "nobody listens");
-            socket.send_to(CONTROL.as_bytes(), to).unwrap();
-            let line = tokio::time::timeout(LOOK_AGAIN, self.found.next_line()).await;
+            socket.send_to(CONTROL_MARKER.as_bytes(), to).unwrap();
+            let line =
+                tokio::time::timeout(LOOK_AGAIN, self.grep_matches.next_line()).await;
             match line.map(|line| line.unwrap().expect("grep has ended")) {
-                Ok(line) if line == CONTROL => return leaks,
+                Ok(line) if line == CONTROL_MARKER => return leaks,
                 Ok(line) => leaks.push(line),
                 Err(_) => {}
             }
@@ -119,7 +123,7 @@ async fn nobody_hears_what_clients_write() {
     let ca_file = service.root().join("authority.crt");
     fs::write(&ca_file, operator.succeed("tls authority").await.unwrap()).unwrap();
     let ca_flags = [format!("--cacert={}", ca_file.display())];
-    let value = VALUE.repeat(COPIES);
+    let value = CLIENT_MARKER.repeat(MARKERS_PER_VALUE);
     for number in 0..KEYS {
         let words = ["put", &format!("key-{number}"), &value];
         let written = etcdctl(&client_urls(&deployed), &ca_flags, &words).await;
@@ -151,5 +155,9 @@ async fn nobody_hears_what_clients_write() {
     assert_eq!(String::from_utf8(read.stdout).unwrap().trim(), value);
 
     let leaks = capture.captured_values().await;
-    assert!(leaks.is_empty(), "heard {} times: {VALUE}", leaks.len());
+    assert!(
+        leaks.is_empty(),
+        "heard {} times: {CLIENT_MARKER}",
+        leaks.len()
+    );
 }

@@ -302,7 +302,7 @@ async fn service_and_browser() -> (Service, Browser) {
     (service, Browser::start().await.unwrap())
 }
 
-async fn read_and_click(browser: &Browser, service: &mut Service) {
+async fn run_common_scenarios(browser: &Browser, service: &mut Service) {
     read_why_a_pod_waits(browser).await;
     replace_a_member(browser, service).await;
     change_an_option(browser, service, "110").await;
@@ -316,7 +316,7 @@ async fn at_the_address_of_the_scheduler() {
     let (mut service, browser) = service_and_browser().await;
     sign_in(&browser, &format!("http://{}", service.address())).await;
     assert_accessible(&browser, &axe_script).await;
-    read_and_click(&browser, &mut service).await;
+    run_common_scenarios(&browser, &mut service).await;
     roll_back_options(&browser, &mut service).await;
     back_up(&browser).await;
     fail_a_restore(&browser, &service).await;
@@ -333,6 +333,6 @@ async fn below_the_path_of_dcos() {
     let (mut service, browser) = service_and_browser().await;
     let url = admin_router(format!("http://{}", service.address())).await;
     sign_in(&browser, &url).await;
-    read_and_click(&browser, &mut service).await;
+    run_common_scenarios(&browser, &mut service).await;
     browser.close().await.unwrap();
 }

@@ -22,7 +22,7 @@ struct SiteWithClients {
 impl SiteWithClients {
     async fn run(&mut self, command: &str) -> ServiceStatus {
         self.site.shell.run(command);
-        let status = self.site.settled().await;
+        let status = self.site.wait_until_settled().await;
         self.witness
             .members_are_at(client_urls(&status), Some(self.tls.clone()));
         status
@@ -68,8 +68,8 @@ impl SiteWithClients {
         );
     }
 
-    async fn take_over(&mut self) {
-        let before = self.site.settled().await;
+    async fn fail_over_to_standby(&mut self) {
+        let before = self.site.wait_until_settled().await;
         let schedulers = &mut self.site.schedulers;
         let active = wait_for_active_scheduler(schedulers, PATIENCE).await;
         schedulers[active].kill_scheduler().unwrap();
@@ -78,14 +78,17 @@ impl SiteWithClients {
             wait_for_active_scheduler(schedulers, PATIENCE).await,
             active
         );
-        assert_eq!(task_ids(&self.site.settled().await), task_ids(&before));
+        assert_eq!(
+            task_ids(&self.site.wait_until_settled().await),
+            task_ids(&before)
+        );
     }
 }
 
 /// Deletes a prefix, and undoes that by restoring the revision before the deletion, while a client
 /// keeps writing.
 async fn restore_to_a_revision(site: &mut Site, tls: &TlsOptions) {
-    let status = site.settled().await;
+    let status = site.wait_until_settled().await;
     let etcdctl = format!("etcdctl --endpoints {}", client_urls(&status).join(","));
     let writer =
         format!("for n in $(seq 9999); do {etcdctl} put writer/$n x; sleep 0.5; done");
@@ -117,7 +120,7 @@ async fn restore_to_a_revision(site: &mut Site, tls: &TlsOptions) {
         "dcos-etcd restore --revision {revision} --yes --wait"
     ));
     assert_ne!(
-        site.settled().await.cluster.cluster_id,
+        site.wait_until_settled().await.cluster.cluster_id,
         status.cluster.cluster_id
     );
     assert_eq!(
@@ -135,7 +138,7 @@ async fn restore_to_a_revision(site: &mut Site, tls: &TlsOptions) {
 async fn the_example_loses_no_write_in_any_routine_operation() {
     let mut site =
         Site::start(5, Isolation::Posix, &programs::etcd_of("3.6").unwrap().dir).await;
-    let deployed = site.settled().await;
+    let deployed = site.wait_until_settled().await;
     let tls = site.issue_certificate();
     let witness = Witness::start_at(client_urls(&deployed), Some(tls.clone()))
         .await
@@ -168,7 +171,7 @@ async fn the_example_loses_no_write_in_any_routine_operation() {
             .unwrap()
             .starts_with("3.7"))
     );
-    service.take_over().await;
+    service.fail_over_to_standby().await;
 
     let SiteWithClients {
         mut site,

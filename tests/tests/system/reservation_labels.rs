@@ -17,7 +17,7 @@ use crate::shell::Shell;
 
 /// The commit of release 2.0.0, the last release that labels its reservations as the DC/OS SDK
 /// does.
-const LAST_WITH_SDK_LABEL: &str = "f0d8dbfe";
+const LAST_COMMIT_WITH_SDK_LABEL: &str = "f0d8dbfe";
 const SDK_LABEL: &str = "resource_id";
 const OWN_LABEL: &str = "etcd_reservation_id";
 const ROLE: &str = "etcd-role";
@@ -68,7 +68,7 @@ async fn wait_for_reservations(service: &Service, count: usize) -> BTreeSet<Labe
     }
 }
 
-fn pods_with(key: &str, reservations: &BTreeSet<Labels>) -> BTreeSet<String> {
+fn pods_with_label(key: &str, reservations: &BTreeSet<Labels>) -> BTreeSet<String> {
     let matching = reservations
         .iter()
         .filter(|labels| labels.contains_key(key));
@@ -78,12 +78,14 @@ fn pods_with(key: &str, reservations: &BTreeSet<Labels>) -> BTreeSet<String> {
 /// Deploys release 2.0.0, upgrades it to this build, and moves `etcd-1` to a new reservation.
 async fn service_with_both_labels() -> (Service, ServiceStatus) {
     let mut service = Service::on_agents(4).await.unwrap();
-    service.use_programs_in(&previous_release::binaries_of(LAST_WITH_SDK_LABEL).unwrap());
+    service.use_programs_in(
+        &previous_release::binaries_of(LAST_COMMIT_WITH_SDK_LABEL).unwrap(),
+    );
     service.start_scheduler(None).unwrap();
     let before = service.wait_for("it is deployed", is_well).await.unwrap();
     etcd::put(&before, "key", "value").await.unwrap();
     let original = reservations(&service).await;
-    assert_eq!(pods_with(SDK_LABEL, &original).len(), 3);
+    assert_eq!(pods_with_label(SDK_LABEL, &original).len(), 3);
 
     service.kill_scheduler().unwrap();
     service.use_programs_in(&programs::own_directory().unwrap());
@@ -101,11 +103,11 @@ async fn service_with_both_labels() -> (Service, ServiceStatus) {
         .run("dcos-etcd pod replace etcd-1 --elsewhere --wait");
     let mixed = wait_for_reservations(&service, 3).await;
     assert_eq!(
-        Vec::from_iter(pods_with(SDK_LABEL, &mixed)),
+        Vec::from_iter(pods_with_label(SDK_LABEL, &mixed)),
         ["etcd-0", "etcd-2"]
     );
     for key in [OWN_LABEL, "marathon_framework_id"] {
-        assert_eq!(Vec::from_iter(pods_with(key, &mixed)), ["etcd-1"]);
+        assert_eq!(Vec::from_iter(pods_with_label(key, &mixed)), ["etcd-1"]);
     }
     let status = service.wait_for("it has moved", is_well).await.unwrap();
     (service, status)

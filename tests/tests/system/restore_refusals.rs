@@ -192,7 +192,7 @@ async fn nearly_full_disks_keep_serving() {
 
 /// Deploys a service whose volumes each have their own file system. The returned string is the ID
 /// of the backup that `deploy` takes.
-async fn on_own_disks() -> (Service, Shell, String, Vec<LoopDisk>) {
+async fn deploy_on_own_disks() -> (Service, Shell, String, Vec<LoopDisk>) {
     let mut service = Service::on_agents(3).await.unwrap();
     let shell = Shell::for_service(&service, "");
     let mut disks = Vec::new();
@@ -214,7 +214,7 @@ fn leave_free(shell: &Shell, megabytes: u32) {
 
 #[tokio::test]
 async fn disks_that_fill_up_during_the_switch_allow_the_rollback() {
-    let (mut service, shell, id, _disks) = on_own_disks().await;
+    let (mut service, shell, id, _disks) = deploy_on_own_disks().await;
     leave_free(&shell, 200);
     service.kill_scheduler().unwrap();
     service.start_scheduler(Some("before-launch")).unwrap();
@@ -238,7 +238,7 @@ async fn disks_that_fill_up_during_the_switch_allow_the_rollback() {
 
 #[tokio::test]
 async fn without_space_beside_the_new_data_the_safety_backup_comes_first() {
-    let (_service, shell, id, _disks) = on_own_disks().await;
+    let (_service, shell, id, _disks) = deploy_on_own_disks().await;
     leave_free(&shell, 140);
     let refusal = shell.run(&format!("! dcos-etcd restore {id} --dry-run 2>&1"));
     assert!(refusal.contains("--delete-old-data"), "{refusal}");

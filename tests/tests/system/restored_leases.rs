@@ -28,7 +28,7 @@ async fn start() -> (Service, Shell) {
     (service, shell)
 }
 
-fn grant(shell: &Shell) -> String {
+fn grant_lease(shell: &Shell) -> String {
     let lease = shell.run("etcdctl lease grant 3600 | cut -d ' ' -f 2");
     lease.trim().to_owned()
 }
@@ -56,7 +56,8 @@ fn restore(shell: &Shell, arguments: &str) -> String {
 #[tokio::test]
 async fn a_restore_that_would_revive_a_released_lock_needs_a_choice() {
     let (_service, shell) = start().await;
-    let [owner_lease, successor_lease, revoked_lease] = [(); 3].map(|()| grant(&shell));
+    let [owner_lease, successor_lease, revoked_lease] =
+        [(); 3].map(|()| grant_lease(&shell));
     // The keys below `/a/` stay held. They sort before the released ones, and checking them takes
     // more than one request.
     shell.run(&format!(
@@ -129,6 +130,6 @@ async fn a_restore_that_would_revive_a_released_lock_needs_a_choice() {
 
     // The backup's leases no longer exist in the cluster, and an unrelated live lease must not
     // block the restore.
-    grant(&shell);
+    grant_lease(&shell);
     assert_eq!(restore(&shell, &id), all_keys);
 }

@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::shell::Shell;
 
 const POD: &str = "etcd-2";
-const SAVE: &str = "dcos-etcd backup create --retained etcd-2";
+const SAVE_COMMAND: &str = "dcos-etcd backup create --retained etcd-2";
 
 struct Site {
     service: Service,
@@ -19,13 +19,13 @@ struct Site {
     volume: PathBuf,
     agent_id: String,
     /// The cluster's directory in the backup store.
-    folder: PathBuf,
+    cluster_backup_dir: PathBuf,
 }
 
 impl Site {
     /// Deploys three members, writes `/key`, and scales in to one member, which leaves two retained
     /// volumes.
-    async fn after_shrink() -> Self {
+    async fn deploy_and_scale_in() -> Self {
         let mut service = Service::on_agents(3).await.unwrap();
         let shell = Shell::for_service(&service, "");
         let store = service.root().join("store");
@@ -48,7 +48,7 @@ impl Site {
         Site {
             volume: service.volume_on(agent).unwrap(),
             agent_id: service.agent_id(&host).await.unwrap().value,
-            folder: store.join("etcd").join(cluster),
+            cluster_backup_dir: store.join("etcd").join(cluster),
             service,
             shell,
         }
@@ -92,7 +92,7 @@ impl Site {
     fn assert_fails_with_damaged(&self, name: &str, cause: &str) {
         let original = fs::read(find(&self.volume, name).unwrap()).unwrap();
         fs::write(find(&self.volume, name).unwrap(), "damaged").unwrap();
-        self.assert_failed(&self.shell.output(SAVE), cause);
+        self.assert_failed(&self.shell.output(SAVE_COMMAND), cause);
         fs::write(find(&self.volume, name).unwrap(), original).unwrap();
     }
 
@@ -115,17 +115,20 @@ fn find(directory: &Path, name: &str) -> Option<PathBuf> {
 
 #[tokio::test]
 async fn a_save_fails_with_its_cause_or_has_the_keys() {
-    let mut site = Site::after_shrink().await;
+    let mut site = Site::deploy_and_scale_in().await;
 
     site.set_agent_active(false).await;
-    site.assert_failed(&site.shell.output(SAVE), "does not offer the volume");
+    site.assert_failed(
+        &site.shell.output(SAVE_COMMAND),
+        "does not offer the volume",
+    );
     site.set_agent_active(true).await;
 
     site.assert_fails_with_damaged("guard.json", "guard.json");
     site.assert_fails_with_damaged("db", "database");
-    fs::write(&site.folder, "no folder").unwrap();
-    site.assert_failed(&site.shell.output(SAVE), "Not a directory");
-    fs::remove_file(&site.folder).unwrap();
+    fs::write(&site.cluster_backup_dir, "no folder").unwrap();
+    site.assert_failed(&site.shell.output(SAVE_COMMAND), "Not a directory");
+    fs::remove_file(&site.cluster_backup_dir).unwrap();
 
     let list = site.shell.run("dcos-etcd volume list");
     assert!(
@@ -137,7 +140,8 @@ async fn a_save_fails_with_its_cause_or_has_the_keys() {
     site.set_agent_active(false).await;
     let (shell, service) = (&site.shell, &mut site.service);
     let resumed = std::thread::scope(|scope| {
-        let command = scope.spawn(|| shell.output(&format!("{SAVE} --timeout 5")));
+        let command =
+            scope.spawn(|| shell.output(&format!("{SAVE_COMMAND} --timeout 5")));
         shell.wait_for("dcos-etcd status --json", |status| {
             status.contains("saving_replaced_data")
         });
@@ -149,10 +153,12 @@ async fn a_save_fails_with_its_cause_or_has_the_keys() {
     site.shell
         .wait_for("dcos-etcd volume list", |list| list.contains("saved as"));
 
-    let id = site.shell.run(&format!("{SAVE} --json | jq -j '.[0].id'"));
+    let id = site
+        .shell
+        .run(&format!("{SAVE_COMMAND} --json | jq -j '.[0].id'"));
     let value = site.shell.run(&format!("dcos-etcd backup get {id} /key"));
     assert!(value.contains("monday"), "{value}");
-    assert!(site.shell.run(SAVE).contains(&id));
+    assert!(site.shell.run(SAVE_COMMAND).contains(&id));
     let saved = format!("is saved as backup {id}");
     let is_saved = |status: &str| status.contains(&saved);
     site.shell.wait_for("dcos-etcd status --json", is_saved);
@@ -166,7 +172,12 @@ async fn a_save_fails_with_its_cause_or_has_the_keys() {
 
     // Delete the backup's archive. The release of the volume must be refused, although no listing
     // of the store has noticed the loss yet.
-    fs::remove_file(site.folder.join(&id).join("etcd_snapshot.tar.gz")).unwrap();
+    fs::remove_file(
+        site.cluster_backup_dir
+            .join(&id)
+            .join("etcd_snapshot.tar.gz"),
+    )
+    .unwrap();
     let release = site
         .shell
         .output("dcos-etcd plan resume decommission etcd-2");
@@ -174,5 +185,5 @@ async fn a_save_fails_with_its_cause_or_has_the_keys() {
     site.shell.wait_for("dcos-etcd status --json", |status| {
         !is_saved(status) && status.contains("volume_unread")
     });
-    assert!(!site.shell.run(SAVE).contains(&id));
+    assert!(!site.shell.run(SAVE_COMMAND).contains(&id));
 }

@@ -18,12 +18,12 @@ use etcd_tests::{Service, ZooKeeper, programs};
 use crate::stores::{self, Server};
 use host::Host;
 
-const INSTALLATION: &str = include_str!("../../../docs/getting-started/mesos.md");
-const APPLICATIONS: &str = include_str!("../../../docs/operations/connect.md");
-const ROTATION: &str = include_str!("../../../docs/security/rotation.md");
+const INSTALLATION_GUIDE: &str = include_str!("../../../docs/getting-started/mesos.md");
+const CONNECT_GUIDE: &str = include_str!("../../../docs/operations/connect.md");
+const ROTATION_GUIDE: &str = include_str!("../../../docs/security/rotation.md");
 const READ_TOKEN: &str = "read-token-0123456789";
 /// A shell command that succeeds once the standby is ready and the status has no warnings.
-const IS_SETTLED: &str = "dcos-etcd status >/tmp/status && grep ', ready$' /tmp/status && ! grep -A 9 Warnings /tmp/status";
+const SETTLED_CHECK: &str = "dcos-etcd status >/tmp/status && grep ', ready$' /tmp/status && ! grep -A 9 Warnings /tmp/status";
 
 /// Builds the Debian packages and an etcd archive, and puts them on `host` where the manual expects
 /// them.
@@ -162,7 +162,7 @@ impl Site {
     fn install(&self) {
         let [first, second] = &self.hosts;
         let blocks = ["apt install", "init --masters", "dcos-etcd doctor"]
-            .map(|words| self.block(INSTALLATION, words));
+            .map(|words| self.block(INSTALLATION_GUIDE, words));
         let commands = blocks.join("\n").replace("\\\n", " ");
         assert!(
             commands.lines().count() <= 8 && !commands.contains(['&', ';']),
@@ -197,10 +197,10 @@ impl Site {
             String::from_utf8_lossy(&refused.stderr).contains("already has the service"),
             "{refused:?}"
         );
-        second.run(&self.block(INSTALLATION, "scp"));
-        first.wait_for(IS_SETTLED);
-        self.run_manual_block(INSTALLATION, "--cn root");
-        self.run_manual_block(INSTALLATION, "put /app/hello");
+        second.run(&self.block(INSTALLATION_GUIDE, "scp"));
+        first.wait_for(SETTLED_CHECK);
+        self.run_manual_block(INSTALLATION_GUIDE, "--cn root");
+        self.run_manual_block(INSTALLATION_GUIDE, "put /app/hello");
         assert_eq!(
             first.run("etcdctl get /app/hello --print-value-only"),
             "world\n"
@@ -221,8 +221,8 @@ impl Site {
 
     fn rotate_api_secrets(&self) {
         let [first, second] = &self.hosts;
-        self.run_manual_block(ROTATION, "add tokens");
-        self.run_manual_block(ROTATION, "sed -i 1d tokens");
+        self.run_manual_block(ROTATION_GUIDE, "add tokens");
+        self.run_manual_block(ROTATION_GUIDE, "sed -i 1d tokens");
         let serial = |host: &Host| {
             first.run(&format!(
                 "openssl s_client -connect {}:8080 2>&1 | openssl x509 -noout -serial",
@@ -230,7 +230,7 @@ impl Site {
             ))
         };
         let old_serial = serial(first);
-        self.run_manual_block(ROTATION, "--renew-api-certificate");
+        self.run_manual_block(ROTATION_GUIDE, "--renew-api-certificate");
         for host in [first, second] {
             assert_ne!(serial(host), old_serial);
             let url = format!("https://{}:8080", host.address);
@@ -245,7 +245,7 @@ impl Site {
         };
         first.run(
             &self
-                .block(ROTATION, "add ca.key")
+                .block(ROTATION_GUIDE, "add ca.key")
                 .replace("push zookeeper-credentials ca.key", ""),
         );
         first.wait_for(
@@ -253,8 +253,8 @@ impl Site {
         );
         first.run(&export("~/old/ca.key"));
         first.run("push zookeeper-credentials ca.key");
-        first.wait_for(IS_SETTLED);
-        self.run_manual_block(ROTATION, "keep_last zookeeper-credentials");
+        first.wait_for(SETTLED_CHECK);
+        self.run_manual_block(ROTATION_GUIDE, "keep_last zookeeper-credentials");
         first.wait_for(&format!(
             "{} && ! {}",
             export("ca.key"),
@@ -273,9 +273,9 @@ impl Site {
         let old_backup = self.hosts[0].run("dcos-etcd backup list --json");
         let old_backup: etcd_api::backups::BackupList =
             serde_json::from_str(&old_backup).unwrap();
-        self.run_manual_block(ROTATION, "NEW_ID");
+        self.run_manual_block(ROTATION_GUIDE, "NEW_ID");
         self.serve_s3("--auth-key=NEW_ID,NEW_SECRET").await;
-        self.run_manual_block(ROTATION, "--backup-key");
+        self.run_manual_block(ROTATION_GUIDE, "--backup-key");
         let first = &self.hosts[0];
         first.run(&format!(
             "dcos-etcd backup verify {}",
@@ -298,7 +298,7 @@ impl Site {
     }
 
     async fn rotate_mesos_credential(&mut self) {
-        self.run_manual_block(ROTATION, "add mesos-credential");
+        self.run_manual_block(ROTATION_GUIDE, "add mesos-credential");
         self.service
             .cluster
             .security()
@@ -307,7 +307,7 @@ impl Site {
             .unwrap();
         self.service.cluster.master().restart().await.unwrap();
         self.hosts[0].wait_for("[ $(journalctl -u etcd-mesos | grep -c 'subscribed to Mesos') -ge 2 ] && dcos-etcd health");
-        self.run_manual_block(ROTATION, "keep_last mesos-credential");
+        self.run_manual_block(ROTATION_GUIDE, "keep_last mesos-credential");
     }
 
     fn rotate_users(&self) {
@@ -315,7 +315,7 @@ impl Site {
         let log_in =
             |password: &str| format!("etcdctl --user root:{password} get /app/hello");
         first.wait_for(&log_in("first-password"));
-        self.run_manual_block(ROTATION, "> root-password");
+        self.run_manual_block(ROTATION_GUIDE, "> root-password");
         first.wait_for(&log_in("$(cat root-password)"));
         first.run(&format!("! {}", log_in("first-password")));
 
@@ -324,7 +324,7 @@ impl Site {
             "{as_app} watch --rev 1 /app/hello >/tmp/watch 2>&1 &"
         ));
         first.wait_for("grep world /tmp/watch");
-        self.run_manual_block(ROTATION, "user delete app");
+        self.run_manual_block(ROTATION_GUIDE, "user delete app");
         first.wait_for("grep 'permission denied' /tmp/watch");
         first.run(&format!("! {as_app} get /app/hello"));
     }
@@ -338,12 +338,12 @@ async fn it_is_installed_in_eight_commands_and_every_secret_is_rotated_under_a_w
     site.install();
 
     let [first, second] = &site.hosts;
-    site.run_manual_block(ROTATION, "push()");
+    site.run_manual_block(ROTATION_GUIDE, "push()");
     first.run(&format!(
         "echo read:{READ_TOKEN} >>tokens && push tokens && cp -a . ~/old"
     ));
     second.run("! systemctl is-enabled etcd-balancer");
-    second.run(&site.block(APPLICATIONS, "etcd-balancer"));
+    second.run(&site.block(CONNECT_GUIDE, "etcd-balancer"));
     let balancer = vec![format!("https://{}:23790", second.address)];
     first.wait_for(&format!(
         "ETCDCTL_ENDPOINTS={} etcdctl get /app/hello",
@@ -373,7 +373,7 @@ async fn it_is_installed_in_eight_commands_and_every_secret_is_rotated_under_a_w
     second.run("systemctl restart etcd-mesos");
     first.wait_for("sleep 3; dcos-etcd status | grep ', ready$'");
     first.run("systemctl restart etcd-mesos && dcos-etcd endpoints api && dcos-etcd update cancel");
-    first.wait_for(IS_SETTLED);
+    first.wait_for(SETTLED_CHECK);
     first.run(&format!(
         "grep '{}:8080.*, ready$' /tmp/status",
         first.address

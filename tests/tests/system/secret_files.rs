@@ -159,7 +159,7 @@ impl Site {
 
     /// Waits until the standby is ready and the status has no warnings, and returns the index of
     /// the active scheduler.
-    async fn settled(&mut self) -> usize {
+    async fn wait_until_settled(&mut self) -> usize {
         let active = wait_for_active_scheduler(&mut self.schedulers, PATIENCE).await;
         self.shell.wait_for(
             "dcos-etcd status --json | jq -c '[.warnings, .standbys[].problems]'",
@@ -205,24 +205,24 @@ async fn each_secret_is_changed_on_one_host_and_taken_back() {
     assert!(site.zookeeper.evaluate(&grant).unwrap());
 
     for (option, change) in SECRETS {
-        let active = site.settled().await;
+        let active = site.wait_until_settled().await;
         let events = format!("dcos-etcd events | grep -c 'secrets in {option} changed'");
         for (host, expected) in [(1 - active, "0\n"), (active, "1\n")] {
             site.shell.run(&format!("{change}{host}/{option}"));
             site.assert_warning(option);
             site.shell.wait_for(&events, |count| count == expected);
             site.shell.run(&format!("cp kept/{option} {host}"));
-            site.settled().await;
+            site.wait_until_settled().await;
         }
         site.shell.wait_for(&events, |count| count == "2\n");
         site.restart(active).await;
-        assert_eq!(site.settled().await, 1 - active);
+        assert_eq!(site.wait_until_settled().await, 1 - active);
     }
     site.wait_for_password_of("kept");
     site.shell.run("dcos-etcd pod restart etcd-0 --wait; dcos-etcd backup create; dcos-etcd doctor --json | grep digest:admin");
     assert!(site.zookeeper.evaluate(&format!("client.add_auth('digest', 'admin:secret') and client.get_children({records})")).unwrap());
 
-    let active = site.settled().await;
+    let active = site.wait_until_settled().await;
     site.shell.run(&format!(
         "echo AWS_REGION=none >{active}/backup.credentials"
     ));
@@ -249,7 +249,7 @@ async fn what_is_revoked_on_one_host_stays_revoked() {
             site.shell
                 .run(&format!("ETCDFW_TOKEN={token} dcos-etcd pod list"));
         }
-        assert_eq!(site.settled().await, 0);
+        assert_eq!(site.wait_until_settled().await, 0);
         site.shell.run(&format!("sed -i /leaked/d {host}/scheduler.token_file; echo password-{host} >{host}/etcd.root_password"));
         if host == 0 {
             site.wait_for_password_of("0");
@@ -284,7 +284,7 @@ async fn what_is_revoked_on_one_host_stays_revoked() {
 
     // If a scheduler's token file has only revoked tokens, nobody can use the API, so the log has
     // to name the file.
-    assert_eq!(site.settled().await, 0);
+    assert_eq!(site.wait_until_settled().await, 0);
     site.shell
         .run("etcd-scheduler secret >0/scheduler.token_file");
     site.stop(0).await;
@@ -300,7 +300,7 @@ async fn what_is_revoked_on_one_host_stays_revoked() {
 #[tokio::test]
 async fn a_standby_that_has_missed_a_rotation_does_no_harm() {
     let mut site = Site::start(&programs::own_directory().unwrap()).await;
-    assert_eq!(site.settled().await, 0);
+    assert_eq!(site.wait_until_settled().await, 0);
     site.shell.run("echo newer >0/etcd.root_password; echo etcd-principal wrong >1/scheduler.mesos_credential");
     site.wait_for_password_of("0");
     site.assert_warning("etcd.root_password has a secret that was removed");
@@ -357,7 +357,7 @@ async fn a_standby_that_has_missed_a_rotation_does_no_harm() {
 async fn the_previous_release_is_upgraded_with_its_files_and_loses_no_write() {
     let [previous, current] = previous_release::programs();
     let mut site = Site::with_members(&previous, 3).await;
-    let active = site.settled().await;
+    let active = site.wait_until_settled().await;
     site.shell.run("etcdctl user add app:secret");
     let backup = site.shell.run("dcos-etcd backup create --json | jq -j .id");
     let state_copies = site
@@ -399,7 +399,7 @@ async fn the_previous_release_is_upgraded_with_its_files_and_loses_no_write() {
     site.schedulers[active].use_programs_in(&current);
     site.restart(active).await;
     wait_for_standby(&site.shell, VERSIONS[1], "]");
-    site.settled().await;
+    site.wait_until_settled().await;
     let after = site.shell.healthy(3);
     assert_eq!(member_ids(&after), member_ids(&before));
     let tasks = task_ids(&before);

@@ -16,7 +16,7 @@ use crate::shell::Shell;
 
 /// Starts a secured Mesos, and returns a service with the options that the manual gives for it. The
 /// scheduler is not started yet.
-async fn secured(options: ClusterOptions, tls: MesosTls) -> (Service, Shell) {
+async fn start_secured_mesos(options: ClusterOptions, tls: MesosTls) -> (Service, Shell) {
     let mut service = Service::on(options.secured(tls)).await.unwrap();
     let security = service.cluster.security().unwrap().clone();
     service.set_option("service", "user", json!("nobody"));
@@ -67,7 +67,10 @@ async fn maintenance_status(service: &mut Service) -> String {
 
 /// Waits until the service is healthy with no member at `address`. Returns every maintenance status
 /// that Mesos reported meanwhile, which shows the scheduler's responses to inverse offers.
-async fn wait_until_left(service: &mut Service, address: Option<String>) -> String {
+async fn wait_until_member_moved(
+    service: &mut Service,
+    address: Option<String>,
+) -> String {
     let (started, mut maintenance_statuses) = (Instant::now(), String::new());
     loop {
         maintenance_statuses += &maintenance_status(service).await;
@@ -102,7 +105,7 @@ async fn run_all_operations(service: &mut Service, shell: &Shell) {
     etcd::put(&deployed, "key", "saved").await.unwrap();
 
     let address = schedule_maintenance(service).await;
-    let maintenance_statuses = wait_until_left(service, address).await;
+    let maintenance_statuses = wait_until_member_moved(service, address).await;
     assert!(
         maintenance_statuses.contains("ACCEPT")
             && !maintenance_statuses.contains("DECLINE"),
@@ -138,7 +141,7 @@ async fn run_all_operations(service: &mut Service, shell: &Shell) {
 #[tokio::test]
 async fn with_certificates_for_addresses() {
     let (mut service, shell) =
-        secured(ClusterOptions::with_agents(4), MesosTls::Addresses).await;
+        start_secured_mesos(ClusterOptions::with_agents(4), MesosTls::Addresses).await;
     run_all_operations(&mut service, &shell).await;
 }
 
@@ -152,7 +155,7 @@ async fn with_certificates_for_names() {
     let options = ClusterOptions::with_agents(4)
         .master_flag(format!("--zk={masters}"))
         .master_flag("--quorum=1");
-    let (mut service, shell) = secured(options, MesosTls::Names).await;
+    let (mut service, shell) = start_secured_mesos(options, MesosTls::Names).await;
 
     // With the master's IP address in the options, the certificate check fails. The scheduler can
     // learn the master's host name only from ZooKeeper.
@@ -171,7 +174,7 @@ async fn a_refused_handshake_is_explained_and_plain_agents_keep_working() {
     let options = ClusterOptions::with_agents(1)
         .variable("LIBPROCESS_SSL_CIPHERS", "AES128-SHA")
         .variable("LIBPROCESS_SSL_SUPPORT_DOWNGRADE", "1");
-    let (mut service, shell) = secured(options, MesosTls::Addresses).await;
+    let (mut service, shell) = start_secured_mesos(options, MesosTls::Addresses).await;
     service.set_option("node", "count", json!(1));
     service.start_scheduler(None).unwrap();
     shell.healthy(1);

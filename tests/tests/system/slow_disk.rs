@@ -9,11 +9,11 @@ use etcd_tests::Service;
 use etcd_tests::scheduler::LOOK_AGAIN;
 use etcd_tests::service::{is_healthy, task_ids};
 
-const HANGS_FOR: Duration = Duration::from_secs(20);
+const HANG_DURATION: Duration = Duration::from_secs(20);
 
 /// The time limit for a status request during the hang. The API answers from memory, so it must not
 /// wait for the disk.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[tokio::test]
 async fn the_api_answers_and_nothing_is_begun_before_it_is_stored() {
@@ -23,7 +23,7 @@ async fn the_api_answers_and_nothing_is_begun_before_it_is_stored() {
     service.start_scheduler(None).unwrap();
     let before = service.wait_until_healthy().await.unwrap();
 
-    fs::write(&delay, HANGS_FOR.as_millis().to_string()).unwrap();
+    fs::write(&delay, HANG_DURATION.as_millis().to_string()).unwrap();
     let (response, ()) = tokio::join!(
         service.post("/v1/pod/etcd-1/restart"),
         poll_during_hang(&service, &before, || fs::remove_file(&delay).unwrap()),
@@ -50,14 +50,14 @@ async fn poll_during_hang(
     on_hang_reported: impl FnOnce(),
 ) {
     let mut on_hang_reported = Some(on_hang_reported);
-    // No commit was delayed before this point, so the hang lasts for at least `HANGS_FOR` from
+    // No commit was delayed before this point, so the hang lasts for at least `HANG_DURATION` from
     // here.
     let begun = Instant::now();
-    while begun.elapsed() < HANGS_FOR * 3 / 4 {
+    while begun.elapsed() < HANG_DURATION * 3 / 4 {
         let request_started = Instant::now();
         let status = service.status().await.unwrap();
         let took = request_started.elapsed();
-        assert!(took < ANSWERS_WITHIN, "the API needs {took:?}");
+        assert!(took < RESPONSE_TIMEOUT, "the API needs {took:?}");
         assert_eq!(task_ids(&status), task_ids(before));
         let waiting_reason = format!("{:?}", status.waiting);
         let is_hang_reported =

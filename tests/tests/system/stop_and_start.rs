@@ -210,7 +210,7 @@ async fn everything_reboots_meanwhile_and_no_policy_acts() {
 }
 
 /// Writes a pre-issued certificate that is valid for all agents, and returns its path.
-fn issue(
+fn issue_certificate(
     service: &mut Service,
     name: &str,
     key: &KeyPair,
@@ -249,7 +249,7 @@ async fn members_whose_certificates_have_expired_get_the_new_ones() {
         fs::write(&file, text).unwrap();
         service.set_option("etcd", option, json!(file));
     }
-    let expiring = issue(&mut service, "expiring.crt", &key, expires);
+    let expiring = issue_certificate(&mut service, "expiring.crt", &key, expires);
     service.set_option("etcd", "tls_certificate", json!(expiring));
     service.set_option("etcd", "tls_enabled", json!(true));
     service.remove_option("etcd", "tls_ca_key");
@@ -267,7 +267,7 @@ async fn members_whose_certificates_have_expired_get_the_new_ones() {
         .await
         .unwrap();
 
-    let renewed = issue(
+    let renewed = issue_certificate(
         &mut service,
         "renewed.crt",
         &key,

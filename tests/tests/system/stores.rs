@@ -308,7 +308,7 @@ async fn keeps_backups(store: &Store) {
 
     let written = write(store, &data).await;
     assert_eq!(store.list().await.unwrap(), std::slice::from_ref(&written));
-    let found = store.read_again(&written).await.unwrap();
+    let found = store.reload_manifest(&written).await.unwrap();
     assert_eq!(found.as_ref(), Some(&written));
     let archive = read(store, &written, 0).await;
     assert_eq!(archive.len() as u64, written.archive_bytes);
@@ -318,7 +318,7 @@ async fn keeps_backups(store: &Store) {
 
     store.delete(&written).await.unwrap();
     assert_eq!(store.list().await.unwrap(), []);
-    assert_eq!(store.read_again(&written).await.unwrap(), None);
+    assert_eq!(store.reload_manifest(&written).await.unwrap(), None);
     let gone = async { store.read(&written, 0).await?.try_collect::<Vec<_>>().await };
     assert!(gone.await.is_err());
 

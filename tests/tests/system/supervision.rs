@@ -16,7 +16,7 @@ use serde_json::json;
 
 use crate::shell::Shell;
 
-const ESSENTIAL: [&str; 4] = ["event-loop", "http-server", "lock", "mesos-session"];
+const ESSENTIAL_TASKS: [&str; 4] = ["event-loop", "http-server", "lock", "mesos-session"];
 
 /// The exit code of a Rust process whose main thread has panicked.
 const EXIT_PANIC: i32 = 101;
@@ -38,7 +38,7 @@ impl TaskFiles {
         let files = fs::read_dir(&self.0).unwrap();
         let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
         names
-            .filter(|name| !ESSENTIAL.contains(&name.as_str()))
+            .filter(|name| !ESSENTIAL_TASKS.contains(&name.as_str()))
             .collect()
     }
 
@@ -63,7 +63,7 @@ async fn an_essential_task_ends_the_process_and_a_deleted_state_can_be_copied_ba
     service.set_option("node", "count", json!(1));
     let tasks = TaskFiles::for_next_start(&mut service);
     let shell = Shell::for_service(&service, "");
-    for task in ESSENTIAL {
+    for task in ESSENTIAL_TASKS {
         service.start_scheduler(None).unwrap();
         service.wait_until_healthy().await.unwrap();
         fs::remove_file(tasks.0.join(task)).unwrap();
@@ -222,7 +222,7 @@ const WORK_CHECKS: [(&str, &str, &str); 20] = [
 
 /// Tasks that are not in the tables above, because checking their work needs more than a shell
 /// command, or a second scheduler. The task that logs in to DC/OS has a unit test instead.
-const CHECKED_SEPARATELY: [&str; 10] = [
+const TASKS_CHECKED_SEPARATELY: [&str; 10] = [
     "backup-fetch",
     "backup-state",
     "master-discovery",
@@ -235,7 +235,7 @@ const CHECKED_SEPARATELY: [&str; 10] = [
     "zookeeper-acls",
 ];
 
-const FUNCTIONS: &str = r#"
+const SHELL_FUNCTIONS: &str = r#"
 api() { path=$1; shift; curl -fsS -m 120 -H "Authorization: Bearer $ETCDFW_TOKEN" "$@" "$ETCDFW_URL/v1/$path"; }
 metric() { echo >>requests; api pod/$LEADER/metrics | grep -F "$1" | grep -v '^#' | awk '{ sum += $2 } END { print sum + 0 }'; }
 minus_own_requests() { read -r count; echo $((1000 + count - $(wc -l <requests))); }
@@ -258,7 +258,7 @@ async fn each_other_task_is_restarted_and_does_its_work_again() {
     let mut service = Service::on(cluster).await.unwrap();
     let mut standby =
         Scheduler::new(&service.cluster, &service.root().join("standby"), 1).unwrap();
-    let shell = Shell::for_service(&service, FUNCTIONS);
+    let shell = Shell::for_service(&service, SHELL_FUNCTIONS);
     let credential = service.cluster.security().unwrap().file("credential");
     shell.run(&format!(
         "mkdir store; cp '{}' credential; echo first-password >password; etcd-scheduler secret >ca.key.file; \
@@ -283,7 +283,7 @@ async fn each_other_task_is_restarted_and_does_its_work_again() {
         .iter()
         .map(|row| row.0)
         .chain(WORK_CHECKS.iter().map(|row| row.0))
-        .chain(CHECKED_SEPARATELY);
+        .chain(TASKS_CHECKED_SEPARATELY);
     assert_eq!(
         restartable_tasks,
         checked.map(str::to_owned).collect(),

@@ -18,14 +18,14 @@ use crate::shell::Shell;
 
 /// The cluster's state as read from the hosts' processes and from etcd, without asking the
 /// scheduler.
-struct Cluster {
+struct ObservedCluster {
     pids: BTreeSet<i32>,
     command_lines: Vec<String>,
     member_ids: BTreeSet<String>,
     etcdctl: String,
 }
 
-impl Cluster {
+impl ObservedCluster {
     fn read(service: &Service, shell: &Shell) -> Self {
         let processes = service.processes("etcd").unwrap();
         let pids: BTreeSet<i32> = processes
@@ -61,7 +61,7 @@ impl Cluster {
             .filter_map(|member| member.split(',').next())
             .map(str::to_owned)
             .collect();
-        Cluster {
+        ObservedCluster {
             pids,
             command_lines,
             member_ids,
@@ -70,7 +70,7 @@ impl Cluster {
     }
 }
 
-async fn check(rows: &[Row], agents: u8, minor_version: &str) {
+async fn run_update_cases(rows: &[Row], agents: u8, minor_version: &str) {
     let mut service = Service::on_agents(agents).await.unwrap();
     service.set_option(
         "scheduler",
@@ -83,7 +83,7 @@ async fn check(rows: &[Row], agents: u8, minor_version: &str) {
     let shell =
         Shell::for_service(&service, &format!("NEXT_ETCD='{}'", next_etcd.display()));
     shell.run("umask 077; printf only-for-this-test >password");
-    let mut before = Cluster::read(&service, &shell);
+    let mut before = ObservedCluster::read(&service, &shell);
     for (option, value, expected) in rows {
         let settings = value.split(" 2>").next().unwrap();
         let preview: ChangePreview = serde_json::from_str(&shell.run(&format!(
@@ -93,7 +93,7 @@ async fn check(rows: &[Row], agents: u8, minor_version: &str) {
         shell.run(&format!(
             "dcos-etcd update start --wait --set {option}={value}"
         ));
-        let after = Cluster::read(&service, &shell);
+        let after = ObservedCluster::read(&service, &shell);
         let is_restarted =
             before.pids.is_disjoint(&after.pids) && before.member_ids == after.member_ids;
         let etcdctl = |arguments| shell.run(&format!("{} {arguments}", after.etcdctl));
@@ -139,25 +139,25 @@ async fn check(rows: &[Row], agents: u8, minor_version: &str) {
 
 #[tokio::test]
 async fn tuning() {
-    check(TUNING, 3, "3.7").await;
+    run_update_cases(TUNING, 3, "3.7").await;
 }
 
 #[tokio::test]
 async fn resources() {
-    check(RESOURCES, 3, "3.7").await;
+    run_update_cases(RESOURCES, 3, "3.7").await;
 }
 
 #[tokio::test]
 async fn membership() {
-    check(MEMBERSHIP, 5, "3.7").await;
+    run_update_cases(MEMBERSHIP, 5, "3.7").await;
 }
 
 #[tokio::test]
 async fn security() {
-    check(SECURITY, 3, "3.7").await;
+    run_update_cases(SECURITY, 3, "3.7").await;
 }
 
 #[tokio::test]
 async fn versions() {
-    check(VERSIONS, 3, "3.5").await;
+    run_update_cases(VERSIONS, 3, "3.5").await;
 }

@@ -13,7 +13,7 @@ use etcd_tests::{Service, tls};
 use serde_json::json;
 use tokio::time::sleep;
 
-const NAME: &str = "api.etcd.l4lb.thisdcos.directory";
+const VIP_NAME: &str = "api.etcd.l4lb.thisdcos.directory";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
 /// A shorter poll period for the simulated VIP. At dcos-net's normal period, a learner of an empty
@@ -25,7 +25,7 @@ async fn client_of(url: &str) -> Client {
     let urls = vec![url.to_owned()];
     let mut options = ConnectOptions::new().with_timeout(REQUEST_TIMEOUT);
     if let Some(tls) = tls::of(&urls) {
-        options = options.with_tls(tls.domain_name(NAME));
+        options = options.with_tls(tls.domain_name(VIP_NAME));
     }
     Client::connect(urls, Some(options)).await.unwrap()
 }
@@ -70,7 +70,7 @@ async fn writes_during(service: &mut Service, command: &str) -> Vec<Vec<Option<S
         (POLL_PERIOD, true),
         (FAST_POLL_PERIOD, true),
     ] {
-        let vip = Vip::with_poll_period(master, NAME, 2379, listen, period)
+        let vip = Vip::with_poll_period(master, VIP_NAME, 2379, listen, period)
             .await
             .unwrap();
         let url = format!("{scheme}://{}", vip.address());

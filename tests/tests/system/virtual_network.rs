@@ -19,7 +19,7 @@ use tokio::process::{Child, Command};
 use crate::long_running::etcd_versions::{all_run, restart_with_etcd};
 
 /// A script that writes keys until it is killed, and prints each key whose write was acknowledged.
-const WRITER: &str = "n=0
+const WRITER_SCRIPT: &str = "n=0
     while :; do
         n=$((n + 1))
         \"$ETCDCTL\" put written/$n $n >/dev/null 2>&1 && echo written/$n
@@ -27,24 +27,24 @@ const WRITER: &str = "n=0
 
 /// Runs etcdctl on the scheduler's host, where the members' DNS names resolve.
 struct Clients {
-    on_host: Vec<OsString>,
+    command_prefix: Vec<OsString>,
     endpoints: String,
-    acknowledged: PathBuf,
+    acknowledged_keys_file: PathBuf,
 }
 
 impl Clients {
-    fn of(service: &Service, status: &ServiceStatus) -> Self {
+    fn new(service: &Service, status: &ServiceStatus) -> Self {
         let urls = status.pods.iter().filter_map(|pod| pod.client_url.clone());
         Clients {
-            on_host: service.cluster.on_schedulers_host().to_vec(),
+            command_prefix: service.cluster.on_schedulers_host().to_vec(),
             endpoints: urls.collect::<Vec<_>>().join(","),
-            acknowledged: service.root().join("acknowledged"),
+            acknowledged_keys_file: service.root().join("acknowledged"),
         }
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(&self.on_host[0]);
-        command.args(&self.on_host[1..]).args(arguments);
+        let mut command = Command::new(&self.command_prefix[0]);
+        command.args(&self.command_prefix[1..]).args(arguments);
         command
             .env("ETCDCTL", etcdctl())
             .env("ETCDCTL_ENDPOINTS", &self.endpoints)
@@ -55,8 +55,8 @@ impl Clients {
     }
 
     fn start_writer(&self) -> Result<Child> {
-        let acknowledged = File::create(&self.acknowledged)?;
-        let mut writer = self.command(&["sh", "-c", WRITER]);
+        let acknowledged = File::create(&self.acknowledged_keys_file)?;
+        let mut writer = self.command(&["sh", "-c", WRITER_SCRIPT]);
         Ok(writer.stdout(acknowledged).spawn()?)
     }
 
@@ -89,7 +89,7 @@ impl Clients {
             let lines = text.lines().filter(|line| !line.is_empty());
             lines.map(str::to_owned).collect()
         };
-        let acknowledged = fs::read_to_string(&self.acknowledged)?;
+        let acknowledged = fs::read_to_string(&self.acknowledged_keys_file)?;
         Ok([lines(&acknowledged), lines(&String::from_utf8(stdout)?)])
     }
 }
@@ -138,10 +138,10 @@ async fn a_service_lives_on_a_virtual_network() {
     let before = service.wait_until_healthy().await.unwrap();
 
     let command_line = service.command_line().unwrap();
-    let clients = Clients::of(&service, &before);
+    let clients = Clients::new(&service, &before);
     let vip_clients = Clients {
         endpoints: "http://api.etcd.l4lb.thisdcos.directory:2379".to_owned(),
-        ..Clients::of(&service, &before)
+        ..Clients::new(&service, &before)
     };
     vip_clients.wait_until_served().await.unwrap();
     let mut writer = clients.start_writer().unwrap();
@@ -186,7 +186,7 @@ async fn a_service_lives_on_a_virtual_network() {
     // With peer TLS, a member is refused until its name resolves to its new address.
     restart_all_members(&mut service).await;
     let after = service.wait_until_healthy().await.unwrap();
-    let clients = Clients::of(&service, &after);
+    let clients = Clients::new(&service, &after);
     let [acknowledged, present] = clients.keys().await.unwrap();
     let missing: Vec<&String> = acknowledged.difference(&present).collect();
     assert!(missing.is_empty(), "{missing:?} of {}", acknowledged.len());

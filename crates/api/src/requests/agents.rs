@@ -41,8 +41,11 @@ pub struct MarkAgentGone {
 }
 
 impl ApiRequest for MarkAgentGone {
-    const ROUTE: Route =
-        Route::post("/v1/agents/{host}/gone", Scope::Operate, AGENT_COMMAND);
+    const ROUTE: Route = Route::post(
+        "/v1/agents/{host}/gone",
+        Scope::Operate,
+        AGENT_COMMAND_RESPONSES,
+    );
     type Response = AgentCommandResult;
 }
 
@@ -64,8 +67,11 @@ pub struct DrainAgent {
 }
 
 impl ApiRequest for DrainAgent {
-    const ROUTE: Route =
-        Route::post("/v1/agents/{host}/drain", Scope::Operate, AGENT_COMMAND);
+    const ROUTE: Route = Route::post(
+        "/v1/agents/{host}/drain",
+        Scope::Operate,
+        AGENT_COMMAND_RESPONSES,
+    );
     type Response = AgentCommandResult;
 }
 
@@ -80,8 +86,11 @@ pub struct MayDeleteAgent {
 }
 
 impl ApiRequest for MayDeleteAgent {
-    const ROUTE: Route =
-        Route::get("/v1/agents/{host}/may-delete", Scope::Read, MAY_DELETE);
+    const ROUTE: Route = Route::get(
+        "/v1/agents/{host}/may-delete",
+        Scope::Read,
+        MAY_DELETE_RESPONSES,
+    );
     type Response = AgentCommandResult;
 }
 
@@ -147,12 +156,12 @@ impl ApiRequest for ListRetainedVolumes {
     type Response = RetainedVolumes;
 }
 
-const AGENT_COMMAND: &[Response] = &[
+const AGENT_COMMAND_RESPONSES: &[Response] = &[
     json::<AgentCommandResult>("200", "Accepted and stored, or what would be done."),
     problem("409", "No pod is there, or it cannot be done now."),
 ];
 
-const MAY_DELETE: &[Response] = &[
+const MAY_DELETE_RESPONSES: &[Response] = &[
     json::<AgentCommandResult>("200", "It may be deleted."),
     problem(
         "409",

@@ -5,7 +5,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::route::{
-    BINARY, NO_BACKUP, NO_STORE, Response, Route, Scope, json, problem, response,
+    BACKUP_NOT_FOUND, BACKUP_STORE_UNAVAILABLE, BINARY, Response, Route, Scope, json,
+    problem, response,
 };
 use super::{ApiRequest, parse_name};
 use crate::backups::{Backup, BackupOverview};
@@ -46,7 +47,10 @@ impl ApiRequest for ListBackups {
     const ROUTE: Route = Route::get(
         "/v1/backups",
         Scope::Read,
-        &[json::<BackupOverview>("200", "The backups."), NO_STORE],
+        &[
+            json::<BackupOverview>("200", "The backups."),
+            BACKUP_STORE_UNAVAILABLE,
+        ],
     );
     type Response = BackupOverview;
 }
@@ -60,7 +64,7 @@ pub struct GetBackup {
 }
 
 impl ApiRequest for GetBackup {
-    const ROUTE: Route = Route::get("/v1/backups/{id}", Scope::Read, BACKUP);
+    const ROUTE: Route = Route::get("/v1/backups/{id}", Scope::Read, BACKUP_RESPONSES);
     type Response = Backup;
 }
 
@@ -95,8 +99,8 @@ impl ApiRequest for DownloadBackup {
             ),
             problem("409", "The backup is damaged, or cannot be built."),
             problem("416", "The range starts after the end of the archive."),
-            NO_BACKUP,
-            NO_STORE,
+            BACKUP_NOT_FOUND,
+            BACKUP_STORE_UNAVAILABLE,
         ],
     );
     type Response = ();
@@ -124,7 +128,7 @@ impl ApiRequest for ImportBackup {
                 "409",
                 "Another backup is in progress, or the snapshot is damaged.",
             ),
-            NO_STORE,
+            BACKUP_STORE_UNAVAILABLE,
         ],
     )
     .with_body(BINARY);
@@ -153,8 +157,8 @@ impl ApiRequest for VerifyBackup {
             json::<Backup>("200", "A dry run."),
             json::<Backup>("202", "The backup, whose verification has begun."),
             problem("409", "Another backup is being verified."),
-            NO_BACKUP,
-            NO_STORE,
+            BACKUP_NOT_FOUND,
+            BACKUP_STORE_UNAVAILABLE,
         ],
     );
     type Response = Backup;
@@ -175,7 +179,8 @@ pub struct AcceptBackup {
 }
 
 impl ApiRequest for AcceptBackup {
-    const ROUTE: Route = Route::post("/v1/backups/{id}/accept", Scope::Write, BACKUP);
+    const ROUTE: Route =
+        Route::post("/v1/backups/{id}/accept", Scope::Write, BACKUP_RESPONSES);
     type Response = Backup;
 }
 
@@ -204,8 +209,8 @@ impl ApiRequest for PinBackup {
         &[
             json::<Backup>("200", "The backup, with its pins."),
             problem("400", "That is no time."),
-            NO_BACKUP,
-            NO_STORE,
+            BACKUP_NOT_FOUND,
+            BACKUP_STORE_UNAVAILABLE,
         ],
     );
     type Response = Backup;
@@ -232,8 +237,8 @@ impl ApiRequest for UnpinBackup {
         Scope::Write,
         &[
             json::<Backup>("200", "The backup, with the pins that are left."),
-            NO_BACKUP,
-            NO_STORE,
+            BACKUP_NOT_FOUND,
+            BACKUP_STORE_UNAVAILABLE,
         ],
     );
     type Response = Backup;
@@ -250,7 +255,8 @@ pub struct DeleteBackup {
 }
 
 impl ApiRequest for DeleteBackup {
-    const ROUTE: Route = Route::delete("/v1/backups/{id}", Scope::Write, DELETED_BACKUP);
+    const ROUTE: Route =
+        Route::delete("/v1/backups/{id}", Scope::Write, DELETE_BACKUP_RESPONSES);
     type Response = Backup;
 }
 
@@ -261,20 +267,24 @@ impl ApiRequest for DeleteBackup {
 pub struct TakeSnapshot {}
 
 impl ApiRequest for TakeSnapshot {
-    const ROUTE: Route = Route::get("/v1/snapshot", Scope::Write, SNAPSHOT);
+    const ROUTE: Route = Route::get("/v1/snapshot", Scope::Write, SNAPSHOT_RESPONSES);
     type Response = ();
 }
 
-const BACKUP: &[Response] = &[json::<Backup>("200", "The backup."), NO_BACKUP, NO_STORE];
-
-const DELETED_BACKUP: &[Response] = &[
-    json::<Backup>("200", "The deleted backup."),
-    NO_BACKUP,
-    problem("409", "The backup is being verified or restored."),
-    NO_STORE,
+const BACKUP_RESPONSES: &[Response] = &[
+    json::<Backup>("200", "The backup."),
+    BACKUP_NOT_FOUND,
+    BACKUP_STORE_UNAVAILABLE,
 ];
 
-const SNAPSHOT: &[Response] = &[
+const DELETE_BACKUP_RESPONSES: &[Response] = &[
+    json::<Backup>("200", "The deleted backup."),
+    BACKUP_NOT_FOUND,
+    problem("409", "The backup is being verified or restored."),
+    BACKUP_STORE_UNAVAILABLE,
+];
+
+const SNAPSHOT_RESPONSES: &[Response] = &[
     response(
         "200",
         "The database file, and behind it its SHA-256 in 32 bytes, as etcd's tools \

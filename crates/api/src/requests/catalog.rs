@@ -24,7 +24,7 @@ impl RequestInfo {
         RequestInfo {
             route: R::ROUTE,
             description: parameters::description::<R>(),
-            parameters: parameters::describe::<R>(),
+            parameters: parameters::parameters_of::<R>(),
         }
     }
 }
@@ -32,7 +32,7 @@ impl RequestInfo {
 /// Every request of the API and the web UI.
 #[must_use]
 pub fn all() -> &'static [RequestInfo] {
-    static ALL: LazyLock<Vec<RequestInfo>> = LazyLock::new(list);
+    static ALL: LazyLock<Vec<RequestInfo>> = LazyLock::new(describe_all_requests);
     &ALL
 }
 
@@ -43,7 +43,7 @@ pub fn find(method: Method, path: &str) -> Option<&'static Route> {
     routes.find(|route| route.method == method && route.path == path)
 }
 
-fn list() -> Vec<RequestInfo> {
+fn describe_all_requests() -> Vec<RequestInfo> {
     vec![
         RequestInfo::of::<service::GetStatus>(),
         RequestInfo::of::<service::GetDoctorReport>(),

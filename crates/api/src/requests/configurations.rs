@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::route::{
-    Content, LIST_OF_ONE, NAMES, Response, Route, Scope, json, problem, text,
+    Content, NAME_LIST_RESPONSES, Response, Route, SINGLE_ITEM_LIST_RESPONSE, Scope,
+    json, problem, text,
 };
 use super::{ApiRequest, parse_name};
 use crate::configurations::{
@@ -18,7 +19,8 @@ use crate::configurations::{
 pub struct ListConfigurations {}
 
 impl ApiRequest for ListConfigurations {
-    const ROUTE: Route = Route::get("/v1/configurations", Scope::Read, NAMES);
+    const ROUTE: Route =
+        Route::get("/v1/configurations", Scope::Read, NAME_LIST_RESPONSES);
     type Response = Vec<String>;
 }
 
@@ -31,7 +33,11 @@ pub struct GetConfiguration {
 }
 
 impl ApiRequest for GetConfiguration {
-    const ROUTE: Route = Route::get("/v1/configurations/{id}", Scope::Read, SPEC);
+    const ROUTE: Route = Route::get(
+        "/v1/configurations/{id}",
+        Scope::Read,
+        CONFIGURATION_RESPONSES,
+    );
     type Response = ServiceSpec;
 }
 
@@ -40,8 +46,11 @@ impl ApiRequest for GetConfiguration {
 pub struct GetTarget {}
 
 impl ApiRequest for GetTarget {
-    const ROUTE: Route =
-        Route::get("/v1/configurations/target", Scope::Read, &[SPEC_FOUND]);
+    const ROUTE: Route = Route::get(
+        "/v1/configurations/target",
+        Scope::Read,
+        &[CONFIGURATION_FOUND],
+    );
     type Response = ServiceSpec;
 }
 
@@ -50,8 +59,11 @@ impl ApiRequest for GetTarget {
 pub struct GetTargetId {}
 
 impl ApiRequest for GetTargetId {
-    const ROUTE: Route =
-        Route::get("/v1/configurations/targetId", Scope::Read, &[LIST_OF_ONE]);
+    const ROUTE: Route = Route::get(
+        "/v1/configurations/targetId",
+        Scope::Read,
+        &[SINGLE_ITEM_LIST_RESPONSE],
+    );
     type Response = Vec<String>;
 }
 
@@ -115,21 +127,24 @@ pub struct ChangeOptions {
 }
 
 impl ApiRequest for ChangeOptions {
-    const ROUTE: Route =
-        Route::put("/v1/configurations/target", Scope::Write, TARGET_CHANGE)
-            .with_body(Content::json::<Value>());
+    const ROUTE: Route = Route::put(
+        "/v1/configurations/target",
+        Scope::Write,
+        CHANGE_OPTIONS_RESPONSES,
+    )
+    .with_body(Content::json::<Value>());
     type Response = ChangePreview;
 }
 
-const SPEC_FOUND: Response = json::<ServiceSpec>("200", "The configuration.");
+const CONFIGURATION_FOUND: Response = json::<ServiceSpec>("200", "The configuration.");
 
-const SPEC: &[Response] = &[
-    SPEC_FOUND,
+const CONFIGURATION_RESPONSES: &[Response] = &[
+    CONFIGURATION_FOUND,
     text("400", "That is no id."),
     text("404", "There is no such configuration."),
 ];
 
-const TARGET_CHANGE: &[Response] = &[
+const CHANGE_OPTIONS_RESPONSES: &[Response] = &[
     json::<ChangePreview>(
         "200",
         "Accepted and stored, or what would be. The header `ETag` is the target's id; \

@@ -15,7 +15,7 @@ use crate::debug::{
 pub struct GetOffers {}
 
 impl ApiRequest for GetOffers {
-    const ROUTE: Route = Route::get("/v2/debug/offers", Scope::Read, OFFERS);
+    const ROUTE: Route = Route::get("/v2/debug/offers", Scope::Read, OFFERS_RESPONSES);
     type Response = DebugOffers;
 }
 
@@ -24,7 +24,7 @@ impl ApiRequest for GetOffers {
 pub struct GetOffersV1 {}
 
 impl ApiRequest for GetOffersV1 {
-    const ROUTE: Route = Route::get("/v1/debug/offers", Scope::Read, OFFERS);
+    const ROUTE: Route = Route::get("/v1/debug/offers", Scope::Read, OFFERS_RESPONSES);
     type Response = DebugOffers;
 }
 
@@ -103,7 +103,7 @@ impl ApiRequest for ListUnusedReservations {
         Scope::Read,
         &[
             json::<Vec<UnusedReservation>>("200", "The reservations."),
-            NO_MASTER,
+            MASTER_UNAVAILABLE,
         ],
     );
     type Response = Vec<UnusedReservation>;
@@ -127,15 +127,16 @@ impl ApiRequest for FreeReservation {
             json::<UnusedReservation>("200", "The reservation, which is free now."),
             problem("404", "It does not exist, or a service may need it."),
             problem("409", "This service uses it."),
-            NO_MASTER,
+            MASTER_UNAVAILABLE,
         ],
     );
     type Response = UnusedReservation;
 }
 
-const OFFERS: &[Response] = &[json::<DebugOffers>("200", "Counts and outcomes.")];
+const OFFERS_RESPONSES: &[Response] =
+    &[json::<DebugOffers>("200", "Counts and outcomes.")];
 
-const NO_MASTER: Response =
+const MASTER_UNAVAILABLE: Response =
     problem("503", "The Mesos master does not answer, or refuses it.");
 
 /// Describes a response that is either `T` or an error. The DC/OS SDK's debug routes report an

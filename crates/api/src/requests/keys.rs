@@ -4,7 +4,10 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::route::{KEY_LINES, NO_BACKUP, NO_STORE, Response, Route, Scope};
+use super::route::{
+    BACKUP_NOT_FOUND, BACKUP_STORE_UNAVAILABLE, KEY_LINES_RESPONSE, Response, Route,
+    Scope,
+};
 use super::{ApiRequest, parse_name};
 use crate::keys::{KeyLine, NOW};
 
@@ -27,7 +30,8 @@ pub struct ListBackupKeys {
 }
 
 impl ApiRequest for ListBackupKeys {
-    const ROUTE: Route = Route::get("/v1/backups/{id}/keys", Scope::Write, KEYS);
+    const ROUTE: Route =
+        Route::get("/v1/backups/{id}/keys", Scope::Write, KEY_LISTING_RESPONSES);
     type Response = KeyLine;
 }
 
@@ -43,7 +47,8 @@ pub struct GetBackupKey {
 }
 
 impl ApiRequest for GetBackupKey {
-    const ROUTE: Route = Route::get("/v1/backups/{id}/key", Scope::Write, KEYS);
+    const ROUTE: Route =
+        Route::get("/v1/backups/{id}/key", Scope::Write, KEY_LISTING_RESPONSES);
     type Response = KeyLine;
 }
 
@@ -70,7 +75,8 @@ pub struct DiffBackup {
 }
 
 impl ApiRequest for DiffBackup {
-    const ROUTE: Route = Route::get("/v1/backups/{id}/diff", Scope::Write, KEYS);
+    const ROUTE: Route =
+        Route::get("/v1/backups/{id}/diff", Scope::Write, KEY_LISTING_RESPONSES);
     type Response = KeyLine;
 }
 
@@ -98,7 +104,8 @@ pub struct GetKeyHistory {
 }
 
 impl ApiRequest for GetKeyHistory {
-    const ROUTE: Route = Route::get("/v1/backups/history", Scope::Write, KEYS);
+    const ROUTE: Route =
+        Route::get("/v1/backups/history", Scope::Write, KEY_LISTING_RESPONSES);
     type Response = KeyLine;
 }
 
@@ -118,11 +125,15 @@ pub struct GetUsage {
 }
 
 impl ApiRequest for GetUsage {
-    const ROUTE: Route = Route::get("/v1/usage", Scope::Operate, &[KEY_LINES]);
+    const ROUTE: Route = Route::get("/v1/usage", Scope::Operate, &[KEY_LINES_RESPONSE]);
     type Response = KeyLine;
 }
 
-const KEYS: &[Response] = &[KEY_LINES, NO_BACKUP, NO_STORE];
+const KEY_LISTING_RESPONSES: &[Response] = &[
+    KEY_LINES_RESPONSE,
+    BACKUP_NOT_FOUND,
+    BACKUP_STORE_UNAVAILABLE,
+];
 
 /// The default for what a diff compares a backup with: the live cluster.
 fn now() -> String {

@@ -73,7 +73,7 @@ pub fn description<T: JsonSchema>() -> String {
 
 /// Returns the parameters of request type `T`, in the order in which its fields are declared.
 #[must_use]
-pub fn describe<T: JsonSchema + DeserializeOwned>() -> Vec<Parameter> {
+pub fn parameters_of<T: JsonSchema + DeserializeOwned>() -> Vec<Parameter> {
     describe_fields(field_names::<T>(), T::json_schema)
 }
 
@@ -88,7 +88,7 @@ fn describe_fields(names: &[&'static str], generate: GenerateSchema) -> Vec<Para
         Parameter {
             name,
             description: description_of(field),
-            kind: Kind::of(field),
+            kind: Kind::from_schema(field),
             is_required: required.iter().any(|other| other == name),
             is_repeated: field["type"] == "array",
         }
@@ -104,13 +104,13 @@ fn describe_fields(names: &[&'static str], generate: GenerateSchema) -> Vec<Para
 pub fn decode<T: JsonSchema + DeserializeOwned>(
     values: &[(String, String)],
 ) -> Result<T, ParameterError> {
-    match serde_json::from_value(to_fields(&describe::<T>(), values)?) {
+    match serde_json::from_value(pairs_to_json(&parameters_of::<T>(), values)?) {
         Ok(request) => Ok(request),
         Err(error) => Err(ParameterError::Refused(error.to_string())),
     }
 }
 
-fn to_fields(
+fn pairs_to_json(
     parameters: &[Parameter],
     values: &[(String, String)],
 ) -> Result<Value, ParameterError> {
@@ -144,10 +144,10 @@ fn to_fields(
 pub fn encode<T: Serialize + DeserializeOwned>(
     request: &T,
 ) -> Vec<(&'static str, String)> {
-    to_values(field_names::<T>(), &serde_json::json!(request))
+    json_to_pairs(field_names::<T>(), &serde_json::json!(request))
 }
 
-fn to_values(names: &[&'static str], fields: &Value) -> Vec<(&'static str, String)> {
+fn json_to_pairs(names: &[&'static str], fields: &Value) -> Vec<(&'static str, String)> {
     let mut values = Vec::new();
     for &name in names {
         let items = match &fields[name] {
@@ -199,7 +199,7 @@ impl Parameter {
 }
 
 impl Kind {
-    fn of(field: &Value) -> Self {
+    fn from_schema(field: &Value) -> Self {
         // The schema of an `Option` has a list as its type, such as `["boolean", "null"]`.
         let has_type = |name: &str| field["type"] == name || field["type"][0] == name;
         if has_type("boolean") && field["lenient"] == true {
@@ -245,14 +245,14 @@ fn description_of(schema: &Value) -> String {
 /// so the names are taken from the list that serde passes to a deserializer.
 fn field_names<T: DeserializeOwned>() -> &'static [&'static str] {
     let mut names: &[&str] = &[];
-    // `FieldNames` records the names and then always returns an error.
-    let _ = T::deserialize(FieldNames(&mut names));
+    // `FieldNameCollector` records the names and then always returns an error.
+    let _ = T::deserialize(FieldNameCollector(&mut names));
     names
 }
 
-struct FieldNames<'a>(&'a mut &'static [&'static str]);
+struct FieldNameCollector<'a>(&'a mut &'static [&'static str]);
 
-impl<'de> Deserializer<'de> for FieldNames<'_> {
+impl<'de> Deserializer<'de> for FieldNameCollector<'_> {
     type Error = de::value::Error;
 
     fn deserialize_struct<V: Visitor<'de>>(

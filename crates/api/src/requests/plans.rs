@@ -7,7 +7,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::ApiRequest;
-use super::route::{Content, NAMES, Response, Route, Scope, json, text, text_or_problem};
+use super::route::{
+    Content, NAME_LIST_RESPONSES, Response, Route, Scope, json, text, text_or_problem,
+};
 use crate::{Message, PlanInfo};
 
 /// List the names of the plans.
@@ -15,7 +17,7 @@ use crate::{Message, PlanInfo};
 pub struct ListPlans {}
 
 impl ApiRequest for ListPlans {
-    const ROUTE: Route = Route::get("/v1/plans", Scope::Read, NAMES);
+    const ROUTE: Route = Route::get("/v1/plans", Scope::Read, NAME_LIST_RESPONSES);
     type Response = Vec<String>;
 }
 
@@ -27,7 +29,7 @@ pub struct GetPlan {
 }
 
 impl ApiRequest for GetPlan {
-    const ROUTE: Route = Route::get("/v1/plans/{plan}", Scope::Read, PLAN);
+    const ROUTE: Route = Route::get("/v1/plans/{plan}", Scope::Read, PLAN_RESPONSES);
     type Response = PlanInfo;
 }
 
@@ -52,9 +54,12 @@ pub struct ControlPlan {
 }
 
 impl ApiRequest for ControlPlan {
-    const ROUTE: Route =
-        Route::post("/v1/plans/{plan}/{command}", Scope::Operate, PLAN_COMMAND)
-            .with_body(VARIABLES);
+    const ROUTE: Route = Route::post(
+        "/v1/plans/{plan}/{command}",
+        Scope::Operate,
+        PLAN_COMMAND_RESPONSES,
+    )
+    .with_body(VARIABLES_BODY);
     type Response = Message;
 }
 
@@ -63,7 +68,7 @@ impl ApiRequest for ControlPlan {
 pub struct GetDeployPlan {}
 
 impl ApiRequest for GetDeployPlan {
-    const ROUTE: Route = Route::get("/v1/plan", Scope::Read, PLAN);
+    const ROUTE: Route = Route::get("/v1/plan", Scope::Read, PLAN_RESPONSES);
     type Response = PlanInfo;
 }
 
@@ -79,19 +84,20 @@ pub struct ControlDeployPlan {
 }
 
 impl ApiRequest for ControlDeployPlan {
-    const ROUTE: Route = Route::post("/v1/plan/{command}", Scope::Operate, PLAN_COMMAND)
-        .with_body(VARIABLES);
+    const ROUTE: Route =
+        Route::post("/v1/plan/{command}", Scope::Operate, PLAN_COMMAND_RESPONSES)
+            .with_body(VARIABLES_BODY);
     type Response = Message;
 }
 
-const PLAN: &[Response] = &[
+const PLAN_RESPONSES: &[Response] = &[
     json::<PlanInfo>("200", "The plan is complete."),
     json::<PlanInfo>("202", "The plan is not complete."),
     text("404", "There is no such plan."),
     json::<PlanInfo>("417", "The plan has errors."),
 ];
 
-const PLAN_COMMAND: &[Response] = &[
+const PLAN_COMMAND_RESPONSES: &[Response] = &[
     json::<Message>("200", "Taken."),
     text("208", "Nothing to do."),
     text("400", "The query or the parameters are wrong."),
@@ -100,4 +106,4 @@ const PLAN_COMMAND: &[Response] = &[
 ];
 
 /// The request body of a plan command: a JSON object of environment variables.
-const VARIABLES: Content = Content::json::<BTreeMap<String, String>>();
+const VARIABLES_BODY: Content = Content::json::<BTreeMap<String, String>>();

@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::route::{
-    Content, NAMES, Response, Route, Scope, json, problem, response, text,
+    Content, NAME_LIST_RESPONSES, Response, Route, Scope, json, problem, response, text,
     text_or_problem,
 };
 use super::{ApiRequest, parse_name};
@@ -17,7 +17,7 @@ use crate::{PodCommandResult, PodInstance, ServicePods, TaskRecord};
 pub struct ListPods {}
 
 impl ApiRequest for ListPods {
-    const ROUTE: Route = Route::get("/v1/pod", Scope::Read, NAMES);
+    const ROUTE: Route = Route::get("/v1/pod", Scope::Read, NAME_LIST_RESPONSES);
     type Response = Vec<String>;
 }
 
@@ -84,8 +84,11 @@ pub struct RestartPod {
 }
 
 impl ApiRequest for RestartPod {
-    const ROUTE: Route =
-        Route::post("/v1/pod/{pod}/restart", Scope::Operate, POD_COMMAND);
+    const ROUTE: Route = Route::post(
+        "/v1/pod/{pod}/restart",
+        Scope::Operate,
+        POD_COMMAND_RESPONSES,
+    );
     type Response = PodCommandResult;
 }
 
@@ -117,8 +120,11 @@ pub struct ReplacePod {
 }
 
 impl ApiRequest for ReplacePod {
-    const ROUTE: Route =
-        Route::post("/v1/pod/{pod}/replace", Scope::Operate, POD_COMMAND);
+    const ROUTE: Route = Route::post(
+        "/v1/pod/{pod}/replace",
+        Scope::Operate,
+        POD_COMMAND_RESPONSES,
+    );
     type Response = PodCommandResult;
 }
 
@@ -133,8 +139,11 @@ pub struct CancelReplacement {
 }
 
 impl ApiRequest for CancelReplacement {
-    const ROUTE: Route =
-        Route::delete("/v1/pod/{pod}/replace", Scope::Operate, POD_COMMAND);
+    const ROUTE: Route = Route::delete(
+        "/v1/pod/{pod}/replace",
+        Scope::Operate,
+        POD_COMMAND_RESPONSES,
+    );
     type Response = PodCommandResult;
 }
 
@@ -155,7 +164,8 @@ pub struct ResetPod {
 }
 
 impl ApiRequest for ResetPod {
-    const ROUTE: Route = Route::post("/v1/pod/{pod}/reset", Scope::Operate, POD_COMMAND);
+    const ROUTE: Route =
+        Route::post("/v1/pod/{pod}/reset", Scope::Operate, POD_COMMAND_RESPONSES);
     type Response = PodCommandResult;
 }
 
@@ -172,7 +182,8 @@ pub struct PausePod {
 }
 
 impl ApiRequest for PausePod {
-    const ROUTE: Route = Route::post("/v1/pod/{pod}/pause", Scope::Operate, POD_COMMAND);
+    const ROUTE: Route =
+        Route::post("/v1/pod/{pod}/pause", Scope::Operate, POD_COMMAND_RESPONSES);
     type Response = PodCommandResult;
 }
 
@@ -189,7 +200,11 @@ pub struct ResumePod {
 }
 
 impl ApiRequest for ResumePod {
-    const ROUTE: Route = Route::post("/v1/pod/{pod}/resume", Scope::Operate, POD_COMMAND);
+    const ROUTE: Route = Route::post(
+        "/v1/pod/{pod}/resume",
+        Scope::Operate,
+        POD_COMMAND_RESPONSES,
+    );
     type Response = PodCommandResult;
 }
 
@@ -221,7 +236,7 @@ pub struct GetPodLog {
 }
 
 impl ApiRequest for GetPodLog {
-    const ROUTE: Route = Route::get("/v1/pod/{pod}/logs", Scope::Read, LOG);
+    const ROUTE: Route = Route::get("/v1/pod/{pod}/logs", Scope::Read, LOG_RESPONSES);
     type Response = Log;
 }
 
@@ -247,14 +262,14 @@ impl ApiRequest for GetPodMetrics {
 
 const POD_NOT_FOUND: Response = text("404", "There is no such pod.");
 
-const POD_COMMAND: &[Response] = &[
+const POD_COMMAND_RESPONSES: &[Response] = &[
     json::<PodCommandResult>("200", "Accepted and stored; it is carried out next."),
     text("400", "The query or the list of tasks is wrong."),
     POD_NOT_FOUND,
     problem("409", "Not possible in the pod's current state."),
 ];
 
-const LOG: &[Response] = &[
+const LOG_RESPONSES: &[Response] = &[
     json::<Log>("200", "A part of the log."),
     text_or_problem("404", "There is no such pod, or its log was deleted."),
     problem("409", "The pod is not launched yet."),

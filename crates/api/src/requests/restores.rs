@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::ApiRequest;
 use super::route::{
-    BINARY, Content, KEY_LINES, NO_BACKUP, NO_STORE, Response, Route, Scope, json,
-    problem,
+    BACKUP_NOT_FOUND, BACKUP_STORE_UNAVAILABLE, BINARY, Content, KEY_LINES_RESPONSE,
+    Response, Route, Scope, json, problem,
 };
 use crate::Message;
 use crate::backup_id::UserChoice;
@@ -43,9 +43,9 @@ impl ApiRequest for CheckRestore {
         Scope::Write,
         &[
             json::<RestoreCheck>("200", "The restore would start."),
-            NO_BACKUP,
+            BACKUP_NOT_FOUND,
             problem("409", "It would be refused."),
-            NO_STORE,
+            BACKUP_STORE_UNAVAILABLE,
         ],
     )
     .with_body(BINARY);
@@ -139,17 +139,17 @@ impl ApiRequest for RestoreKeys {
         "/v1/backups/{backup}/restore",
         Scope::Write,
         &[
-            KEY_LINES,
+            KEY_LINES_RESPONSE,
             json::<PartialRestore>(
                 "202",
                 "Without `dry_run`: the restore that has begun.",
             ),
-            NO_BACKUP,
+            BACKUP_NOT_FOUND,
             problem(
                 "409",
                 "Another restore is in progress, or this is another cluster.",
             ),
-            NO_STORE,
+            BACKUP_STORE_UNAVAILABLE,
         ],
     );
     type Response = PartialRestore;
@@ -160,7 +160,11 @@ impl ApiRequest for RestoreKeys {
 pub struct GetPartialRestore {}
 
 impl ApiRequest for GetPartialRestore {
-    const ROUTE: Route = Route::get("/v1/partial-restore", Scope::Write, PARTIAL_RESTORE);
+    const ROUTE: Route = Route::get(
+        "/v1/partial-restore",
+        Scope::Write,
+        PARTIAL_RESTORE_RESPONSES,
+    );
     type Response = PartialRestore;
 }
 
@@ -176,8 +180,11 @@ pub struct StopPartialRestore {
 }
 
 impl ApiRequest for StopPartialRestore {
-    const ROUTE: Route =
-        Route::delete("/v1/partial-restore", Scope::Write, PARTIAL_RESTORE);
+    const ROUTE: Route = Route::delete(
+        "/v1/partial-restore",
+        Scope::Write,
+        PARTIAL_RESTORE_RESPONSES,
+    );
     type Response = PartialRestore;
 }
 
@@ -262,7 +269,7 @@ impl ApiRequest for CreateV2Keys {
     type Response = Message;
 }
 
-const PARTIAL_RESTORE: &[Response] = &[
+const PARTIAL_RESTORE_RESPONSES: &[Response] = &[
     json::<PartialRestore>("200", "The newest partial restore."),
     problem("404", "There was none."),
 ];

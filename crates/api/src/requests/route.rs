@@ -29,7 +29,7 @@ impl Method {
 
     /// Parses the method of an HTTP request. HEAD maps to GET, and an unsupported method to `None`.
     #[must_use]
-    pub fn of_request(method: &str) -> Option<Self> {
+    pub fn from_http_method(method: &str) -> Option<Self> {
         match method {
             "GET" | "HEAD" => Some(Method::Get),
             "POST" => Some(Method::Post),
@@ -125,7 +125,7 @@ impl Route {
 
     /// Whether `name` is a path parameter of this route, and not a query parameter.
     #[must_use]
-    pub fn has_in_path(&self, name: &str) -> bool {
+    pub fn has_path_parameter(&self, name: &str) -> bool {
         self.path.contains(&format!("{{{name}}}"))
     }
 }
@@ -201,17 +201,18 @@ pub(crate) const fn text_or_problem(
 
 pub(super) const BINARY: Content = Content::Other("application/octet-stream");
 
-pub(super) const NAMES: &[Response] = &[json::<Vec<String>>("200", "The names, sorted.")];
+pub(super) const NAME_LIST_RESPONSES: &[Response] =
+    &[json::<Vec<String>>("200", "The names, sorted.")];
 
-pub(super) const LIST_OF_ONE: Response =
+pub(super) const SINGLE_ITEM_LIST_RESPONSE: Response =
     json::<Vec<String>>("200", "A list with one entry.");
 
-pub(super) const NO_BACKUP: Response = problem("404", "There is no such backup.");
+pub(super) const BACKUP_NOT_FOUND: Response = problem("404", "There is no such backup.");
 
-pub(super) const NO_STORE: Response =
+pub(super) const BACKUP_STORE_UNAVAILABLE: Response =
     problem("503", "The store does not answer, or refuses it.");
 
-pub(super) const KEY_LINES: Response = response(
+pub(super) const KEY_LINES_RESPONSE: Response = response(
     "200",
     "One object in each line. The answer is complete only if the last one is `end`.",
     &[Content::Lines(SchemaGenerator::subschema_for::<KeyLine>)],

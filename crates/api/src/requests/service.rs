@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::route::{
-    Content, NAMES, Response, Route, Scope, json, problem, response, text,
+    Content, NAME_LIST_RESPONSES, Response, Route, Scope, json, problem, response, text,
 };
 use super::{ApiRequest, parse_name};
 use crate::diagnostic::Diagnostic;
@@ -128,7 +128,7 @@ impl ApiRequest for GetDcosStatus {
 pub struct ListEndpoints {}
 
 impl ApiRequest for ListEndpoints {
-    const ROUTE: Route = Route::get("/v1/endpoints", Scope::Read, NAMES);
+    const ROUTE: Route = Route::get("/v1/endpoints", Scope::Read, NAME_LIST_RESPONSES);
     type Response = Vec<String>;
 }
 
@@ -167,7 +167,7 @@ pub struct ListEvents {
 }
 
 impl ApiRequest for ListEvents {
-    const ROUTE: Route = Route::get("/v1/events", Scope::Read, EVENTS);
+    const ROUTE: Route = Route::get("/v1/events", Scope::Read, EVENTS_RESPONSES);
     type Response = EventList;
 }
 
@@ -336,7 +336,7 @@ impl ApiRequest for GetOpenApi {
     type Response = Value;
 }
 
-const EVENTS: &[Response] = &[
+const EVENTS_RESPONSES: &[Response] = &[
     response(
         "200",
         "Events, oldest first. Followed, each is a server-sent event with its \

@@ -5,7 +5,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::route::{LIST_OF_ONE, NAMES, Route, Scope, json, problem, text};
+use super::route::{
+    NAME_LIST_RESPONSES, Route, SINGLE_ITEM_LIST_RESPONSE, Scope, json, problem, text,
+};
 use super::{ApiRequest, parse_name};
 use crate::Message;
 use crate::state_copy::StateRestore;
@@ -89,7 +91,10 @@ impl ApiRequest for GetFrameworkId {
     const ROUTE: Route = Route::get(
         "/v1/state/frameworkId",
         Scope::Read,
-        &[LIST_OF_ONE, text("404", "Mesos has given no id yet.")],
+        &[
+            SINGLE_ITEM_LIST_RESPONSE,
+            text("404", "Mesos has given no id yet."),
+        ],
     );
     type Response = Vec<String>;
 }
@@ -99,7 +104,8 @@ impl ApiRequest for GetFrameworkId {
 pub struct ListProperties {}
 
 impl ApiRequest for ListProperties {
-    const ROUTE: Route = Route::get("/v1/state/properties", Scope::Read, NAMES);
+    const ROUTE: Route =
+        Route::get("/v1/state/properties", Scope::Read, NAME_LIST_RESPONSES);
     type Response = Vec<String>;
 }
 

@@ -33,8 +33,8 @@ impl ApiRequest for GetCaCertificates {
         Scope::Read,
         &[
             text("200", "The certificates, as PEM."),
-            NO_TLS,
-            CERTIFICATE_REFUSED,
+            TLS_NOT_ENABLED,
+            CAS_UNAVAILABLE,
         ],
     );
     type Response = ();
@@ -52,8 +52,8 @@ impl ApiRequest for IssueCertificate {
         Scope::Write,
         &[
             json::<ClientCertificate>("200", "The certificate."),
-            NO_TLS,
-            CERTIFICATE_REFUSED,
+            TLS_NOT_ENABLED,
+            CAS_UNAVAILABLE,
         ],
     )
     .with_body(Content::json::<ClientRequest>());
@@ -75,13 +75,13 @@ impl ApiRequest for ExportCas {
         Scope::Write,
         &[
             text("200", "Encrypted, as the state store has them."),
-            NO_TLS,
-            CERTIFICATE_REFUSED,
+            TLS_NOT_ENABLED,
+            CAS_UNAVAILABLE,
         ],
     );
     type Response = ();
 }
 
-const NO_TLS: Response = problem("404", "The cluster has no TLS.");
+const TLS_NOT_ENABLED: Response = problem("404", "The cluster has no TLS.");
 
-const CERTIFICATE_REFUSED: Response = problem("409", "The CAs cannot be used now.");
+const CAS_UNAVAILABLE: Response = problem("409", "The CAs cannot be used now.");

@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use super::ApiRequest;
 use super::route::{
-    BINARY, Content, NO_BACKUP, NO_STORE, Response, Route, Scope, response, text,
+    BACKUP_NOT_FOUND, BACKUP_STORE_UNAVAILABLE, BINARY, Content, Response, Route, Scope,
+    response, text,
 };
 
 /// Redirects to the web UI.
@@ -13,7 +14,7 @@ use super::route::{
 pub struct OpenWebUi {}
 
 impl ApiRequest for OpenWebUi {
-    const ROUTE: Route = Route::get("/", Scope::Public, REDIRECT);
+    const ROUTE: Route = Route::get("/", Scope::Public, REDIRECT_RESPONSES);
     type Response = ();
 }
 
@@ -22,7 +23,7 @@ impl ApiRequest for OpenWebUi {
 pub struct OverviewPage {}
 
 impl ApiRequest for OverviewPage {
-    const ROUTE: Route = Route::get("/page/", Scope::Read, HTML);
+    const ROUTE: Route = Route::get("/page/", Scope::Read, HTML_RESPONSES);
     type Response = ();
 }
 
@@ -57,7 +58,7 @@ pub struct PodPage {
 }
 
 impl ApiRequest for PodPage {
-    const ROUTE: Route = Route::get("/page/pod", Scope::Read, HTML);
+    const ROUTE: Route = Route::get("/page/pod", Scope::Read, HTML_RESPONSES);
     type Response = ();
 }
 
@@ -71,7 +72,7 @@ pub struct EventsPage {
 }
 
 impl ApiRequest for EventsPage {
-    const ROUTE: Route = Route::get("/page/events", Scope::Read, HTML);
+    const ROUTE: Route = Route::get("/page/events", Scope::Read, HTML_RESPONSES);
     type Response = ();
 }
 
@@ -80,7 +81,7 @@ impl ApiRequest for EventsPage {
 pub struct BackupsPage {}
 
 impl ApiRequest for BackupsPage {
-    const ROUTE: Route = Route::get("/page/backups", Scope::Read, HTML);
+    const ROUTE: Route = Route::get("/page/backups", Scope::Read, HTML_RESPONSES);
     type Response = ();
 }
 
@@ -97,8 +98,8 @@ impl ApiRequest for DownloadInBrowser {
         Scope::Write,
         &[
             response("200", "A tar.gz archive.", &[BINARY]),
-            NO_BACKUP,
-            NO_STORE,
+            BACKUP_NOT_FOUND,
+            BACKUP_STORE_UNAVAILABLE,
         ],
     );
     type Response = ();
@@ -112,7 +113,7 @@ pub struct UsagePage {
 }
 
 impl ApiRequest for UsagePage {
-    const ROUTE: Route = Route::get("/page/usage", Scope::Operate, HTML);
+    const ROUTE: Route = Route::get("/page/usage", Scope::Operate, HTML_RESPONSES);
     type Response = ();
 }
 
@@ -121,7 +122,7 @@ impl ApiRequest for UsagePage {
 pub struct OptionsPage {}
 
 impl ApiRequest for OptionsPage {
-    const ROUTE: Route = Route::get("/page/options", Scope::Read, HTML);
+    const ROUTE: Route = Route::get("/page/options", Scope::Read, HTML_RESPONSES);
     type Response = ();
 }
 
@@ -131,7 +132,8 @@ pub struct SubmitOptions {}
 
 impl ApiRequest for SubmitOptions {
     const ROUTE: Route =
-        Route::post("/page/options", Scope::Write, SUBMITTED).with_body(FORM);
+        Route::post("/page/options", Scope::Write, FORM_SUBMISSION_RESPONSES)
+            .with_body(FORM_BODY);
     type Response = ();
 }
 
@@ -147,7 +149,7 @@ pub struct PreviewAction {
 }
 
 impl ApiRequest for PreviewAction {
-    const ROUTE: Route = Route::get("/page/ask", Scope::Operate, HTML);
+    const ROUTE: Route = Route::get("/page/ask", Scope::Operate, HTML_RESPONSES);
     type Response = ();
 }
 
@@ -157,7 +159,8 @@ pub struct SubmitAction {}
 
 impl ApiRequest for SubmitAction {
     const ROUTE: Route =
-        Route::post("/page/do", Scope::Operate, SUBMITTED).with_body(FORM);
+        Route::post("/page/do", Scope::Operate, FORM_SUBMISSION_RESPONSES)
+            .with_body(FORM_BODY);
     type Response = ();
 }
 
@@ -182,8 +185,8 @@ impl ApiRequest for GetPageFile {
 pub struct SignIn {}
 
 impl ApiRequest for SignIn {
-    const ROUTE: Route =
-        Route::post("/page/sign-in", Scope::Public, REDIRECT).with_body(FORM);
+    const ROUTE: Route = Route::post("/page/sign-in", Scope::Public, REDIRECT_RESPONSES)
+        .with_body(FORM_BODY);
     type Response = ();
 }
 
@@ -192,20 +195,21 @@ impl ApiRequest for SignIn {
 pub struct SignOut {}
 
 impl ApiRequest for SignOut {
-    const ROUTE: Route = Route::post("/page/sign-out", Scope::Public, REDIRECT);
+    const ROUTE: Route = Route::post("/page/sign-out", Scope::Public, REDIRECT_RESPONSES);
     type Response = ();
 }
 
-const HTML: &[Response] = &[
+const HTML_RESPONSES: &[Response] = &[
     response("200", "The document.", &[Content::Other("text/html")]),
     response("304", "`If-None-Match` names what would be sent.", &[]),
 ];
 
-const REDIRECT: &[Response] = &[response("303", "Redirects to the web UI.", &[])];
+const REDIRECT_RESPONSES: &[Response] =
+    &[response("303", "Redirects to the web UI.", &[])];
 
-const SUBMITTED: &[Response] = &[
+const FORM_SUBMISSION_RESPONSES: &[Response] = &[
     response("200", "What would change.", &[Content::Other("text/html")]),
     response("303", "Done. Redirects to the web UI.", &[]),
 ];
 
-const FORM: Content = Content::Other("application/x-www-form-urlencoded");
+const FORM_BODY: Content = Content::Other("application/x-www-form-urlencoded");

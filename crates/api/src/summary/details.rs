@@ -12,7 +12,7 @@ impl ServiceStatus {
     pub fn condition_of(&self, pod: &PodStatus) -> Option<Condition> {
         let (faults, waits) = self.faults_and_waits();
         let all = &self.conditions;
-        let others = all.iter().filter(|condition| condition.is_current());
+        let others = all.iter().filter(|condition| condition.is_work_or_health());
         let mut ranked = faults.iter().chain(&waits).chain(others);
         ranked
             .find(|condition| {
@@ -74,7 +74,7 @@ pub fn notice_text(notice: &Condition, details: &str) -> String {
 
 /// Formats a duration in a single unit, rounded down, such as `5 min`.
 #[must_use]
-pub fn duration(milliseconds: u64) -> String {
+pub fn format_duration(milliseconds: u64) -> String {
     let seconds = milliseconds / 1000;
     match seconds {
         0..120 => format!("{seconds} s"),

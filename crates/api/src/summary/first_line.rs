@@ -30,7 +30,7 @@ impl ServiceStatus {
     #[must_use]
     pub fn first_line(&self) -> FirstLine {
         let conditions = &self.conditions;
-        let verdict = Verdict::of(conditions);
+        let verdict = Verdict::from_conditions(conditions);
         let Summary {
             health, activity, ..
         } = self.summary();
@@ -80,7 +80,7 @@ impl ServiceStatus {
             condition.cause.clone()
         } else if let Some(pod) = unhealthy_pod
             && is_down
-            && is_planned(conditions)
+            && has_no_fault(conditions)
         {
             format!(
                 "clients cannot write while {} is out of service for planned work",
@@ -110,7 +110,7 @@ impl ServiceStatus {
 }
 
 /// Whether planned work explains all conditions, which means that none of them is a fault.
-pub(super) fn is_planned(conditions: &[Condition]) -> bool {
+pub(super) fn has_no_fault(conditions: &[Condition]) -> bool {
     !conditions.iter().any(Condition::is_fault)
 }
 
@@ -132,7 +132,8 @@ fn deciding_fault(conditions: &[Condition], verdict: Verdict) -> Option<&Conditi
     conditions
         .iter()
         .filter(|condition| {
-            condition.is_fault() && Verdict::of(slice::from_ref(condition)) == verdict
+            condition.is_fault()
+                && Verdict::from_conditions(slice::from_ref(condition)) == verdict
         })
         .min_by_key(|fault| fault.code == Code::Degraded)
 }
@@ -183,7 +184,7 @@ mod tests {
         }
     }
 
-    fn of_pod(code: Code, impact: Verdict) -> Condition {
+    fn pod_condition(code: Code, impact: Verdict) -> Condition {
         let pod = Pod::try_from("etcd-0".to_owned()).unwrap();
         let mut condition = Condition::new(code, pod.0, "the pod's cause");
         condition.impact = impact;
@@ -196,7 +197,7 @@ mod tests {
             code: "stopping".to_owned(),
             text: "etcd is stopping".to_owned(),
         });
-        status.conditions = vec![of_pod(Code::MemberChanging, impact)];
+        status.conditions = vec![pod_condition(Code::MemberChanging, impact)];
     }
 
     #[test]
@@ -215,7 +216,9 @@ mod tests {
              etcd-0 is being replaced (step 4 of 4)",
         );
         check(
-            |status| status.conditions = vec![of_pod(Code::Degraded, Verdict::Down)],
+            |status| {
+                status.conditions = vec![pod_condition(Code::Degraded, Verdict::Down)]
+            },
             "Down: clients cannot write",
         );
         check(
@@ -239,12 +242,12 @@ mod tests {
 
     #[test]
     fn a_fault_that_the_count_of_voters_hides_is_named() {
-        let symptom = of_pod(Code::Degraded, Verdict::Degraded);
-        let flapping = of_pod(Code::Flapping, Verdict::Degraded);
+        let symptom = pod_condition(Code::Degraded, Verdict::Degraded);
+        let flapping = pod_condition(Code::Flapping, Verdict::Degraded);
         let deleted = Condition::of_service(Code::StateDeleted, "it is gone");
         let paused =
             Condition::new(Code::Interrupted, Subject::Plan("recovery".to_owned()), "")
-                .with([Remedy::manual("Resume it")]);
+                .with_remedies([Remedy::manual("Resume it")]);
         for (conditions, start) in [
             (vec![paused], "Needs attention: plan recovery is paused"),
             (vec![deleted.clone()], "Needs attention: state deleted"),

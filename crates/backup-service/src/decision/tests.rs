@@ -53,7 +53,7 @@ pub(crate) fn catalog(backups: &[Manifest], now_ms: u64) -> Catalog {
     Catalog::new(listing, service, Policy::default(), now_ms)
 }
 
-pub(crate) fn retention() -> Requests {
+pub(crate) fn retention_requests() -> Requests {
     Requests {
         delete: Some(DeleteRequest::Expired {
             keep: KEEP_ONE,
@@ -65,7 +65,7 @@ pub(crate) fn retention() -> Requests {
 
 /// Lists what the decision deletes: the IDs of the backups, and then the first revision of each
 /// segment.
-pub(crate) fn deleted(decision: &Decision) -> String {
+pub(crate) fn describe_deletions(decision: &Decision) -> String {
     let backups = decision
         .backups_to_delete
         .iter()
@@ -84,7 +84,7 @@ pub(crate) fn three_backups() -> [Manifest; 3] {
     [backup("a", 10), backup("b", 20), backup("c", 30)]
 }
 
-fn restore_source(id: &str, at_ms: u64, now_ms: u64) -> Pins {
+fn restore_source_pins(id: &str, at_ms: u64, now_ms: u64) -> Pins {
     let mut held = HeldPins::default();
     held.add(pins::restore_source(id, at_ms).unwrap());
     Pins::new(&Listing::default(), &held, now_ms)
@@ -99,13 +99,17 @@ fn a_restores_source_stays_for_a_day_with_the_segments_that_it_needs() {
         ("b_r21", DAY_MS - 1, "a 11 16 26"),
         ("a_r16", DAY_MS, "a b 11 16 21 26"),
     ] {
-        let pins = restore_source(source, pinned_at, pinned_at + age_ms);
+        let pins = restore_source_pins(source, pinned_at, pinned_at + age_ms);
         let decision = decide(
             &catalog(&three_backups(), pinned_at + age_ms),
-            &retention(),
+            &retention_requests(),
             &pins,
         );
-        assert_eq!(deleted(&decision), expected, "{source} after {age_ms} ms");
+        assert_eq!(
+            describe_deletions(&decision),
+            expected,
+            "{source} after {age_ms} ms"
+        );
     }
 }
 
@@ -125,15 +129,15 @@ fn the_newest_verified_backup_stays_until_a_later_one_is_verified() {
         (verified(c, None), "a b"),
     ] {
         let catalog = catalog(&[verified(a.clone(), None), b.clone(), newest], DAY_MS);
-        let mut decision = decide(&catalog, &retention(), &Pins::default());
+        let mut decision = decide(&catalog, &retention_requests(), &Pins::default());
         decision.segments_to_delete.clear();
-        assert_eq!(deleted(&decision), expected);
+        assert_eq!(describe_deletions(&decision), expected);
     }
 }
 
 /// Creates a backup for each ID in the space-separated `ids`. The first letter sets the trigger:
 /// `r` for a request, `s` for a configured schedule, and `d` for the default schedule.
-fn by_trigger(ids: &str) -> Vec<Manifest> {
+fn backups_with_triggers(ids: &str) -> Vec<Manifest> {
     let backups = ids.split(' ').zip(1..).map(|(id, hour)| Manifest {
         trigger: Some(match &id[..1] {
             "r" => Trigger::Request,
@@ -163,18 +167,18 @@ fn the_schedule_never_displaces_a_requested_backup() {
             ..Requests::default()
         };
         let decision = decide(
-            &catalog(&by_trigger(backups), DAY_MS),
+            &catalog(&backups_with_triggers(backups), DAY_MS),
             &requests,
             &Pins::default(),
         );
-        assert_eq!(deleted(&decision), expected, "{backups}");
+        assert_eq!(describe_deletions(&decision), expected, "{backups}");
     }
 }
 
 #[test]
 fn segments_expire_although_the_default_schedule_takes_all_full_backups() {
-    let catalog = catalog(&by_trigger("d1 d2 d3"), DAY_MS)
-        .with(|_, _, policy| policy.is_continuous = true);
+    let catalog = catalog(&backups_with_triggers("d1 d2 d3"), DAY_MS)
+        .with_change(|_, _, policy| policy.is_continuous = true);
     let requests = Requests {
         delete: Some(DeleteRequest::Expired {
             keep: KEEP_ONE,
@@ -183,7 +187,7 @@ fn segments_expire_although_the_default_schedule_takes_all_full_backups() {
         ..Requests::default()
     };
     assert_eq!(
-        deleted(&decide(&catalog, &requests, &Pins::default())),
+        describe_deletions(&decide(&catalog, &requests, &Pins::default())),
         "d1 d2 11 16 21 26"
     );
 }
@@ -191,8 +195,8 @@ fn segments_expire_although_the_default_schedule_takes_all_full_backups() {
 #[test]
 fn what_gives_way_in_a_full_store() {
     let snapshot = SpaceClaim::Snapshot;
-    let backups = by_trigger("r0 r1 r2 r3 r4 d1 d2 d3");
-    let pins = restore_source("r0", DAY_MS, DAY_MS);
+    let backups = backups_with_triggers("r0 r1 r2 r3 r4 d1 d2 d3");
+    let pins = restore_source_pins("r0", DAY_MS, DAY_MS);
     for (is_default_store, claim, missing_bytes, expected) in [
         (false, snapshot(Trigger::Request), 1, "r1"),
         (false, SpaceClaim::Import, 1, ""),
@@ -205,7 +209,7 @@ fn what_gives_way_in_a_full_store() {
         (true, SpaceClaim::Import, 1, "d1 d2"),
     ] {
         let catalog = catalog(&backups, DAY_MS)
-            .with(|_, _, policy| policy.is_own_disk = is_default_store);
+            .with_change(|_, _, policy| policy.is_default_store = is_default_store);
         let keep = Keep {
             last: 3,
             ..KEEP_ONE
@@ -219,7 +223,7 @@ fn what_gives_way_in_a_full_store() {
             ..Requests::default()
         };
         assert_eq!(
-            deleted(&decide(&catalog, &requests, &pins)),
+            describe_deletions(&decide(&catalog, &requests, &pins)),
             expected,
             "{claim:?}"
         );
@@ -229,13 +233,13 @@ fn what_gives_way_in_a_full_store() {
 #[test]
 fn an_operator_can_delete_a_pinned_backup_but_none_that_is_being_read() {
     let catalog = catalog(&three_backups(), DAY_MS);
-    let pins = restore_source("a", DAY_MS, DAY_MS);
+    let pins = restore_source_pins("a", DAY_MS, DAY_MS);
     let restored = InUse {
-        restored: ["a".to_owned()].into(),
+        being_restored: ["a".to_owned()].into(),
         ..InUse::default()
     };
     let verified = InUse {
-        verified: Some("a".to_owned()),
+        being_verified: Some("a".to_owned()),
         ..InUse::default()
     };
     for (in_use, expected) in [(InUse::default(), "a"), (restored, ""), (verified, "")] {
@@ -244,15 +248,21 @@ fn an_operator_can_delete_a_pinned_backup_but_none_that_is_being_read() {
             in_use,
             ..Requests::default()
         };
-        assert_eq!(deleted(&decide(&catalog, &requests, &pins)), expected);
+        assert_eq!(
+            describe_deletions(&decide(&catalog, &requests, &pins)),
+            expected
+        );
     }
 }
 
 #[test]
 fn a_pin_that_is_added_during_retention_revokes_its_permits() {
     let catalog = catalog(&three_backups(), DAY_MS);
-    let mut decision = decide(&catalog, &retention(), &Pins::default());
-    let (pins, in_use) = (restore_source("a_r30", DAY_MS, DAY_MS), InUse::default());
+    let mut decision = decide(&catalog, &retention_requests(), &Pins::default());
+    let (pins, in_use) = (
+        restore_source_pins("a_r30", DAY_MS, DAY_MS),
+        InUse::default(),
+    );
     assert!(
         decision
             .backups_to_delete
@@ -284,7 +294,7 @@ fn a_scheduled_backup_is_taken_when_it_is_due_and_its_backoff_has_passed() {
         (9999, 1000, 3600, None),
     ] {
         let requests = Requests {
-            take: Some(TakeRequests {
+            new_backup: Some(TakeRequests {
                 scheduled_at_ms: Some(4 * HOUR_MS),
                 scheduled_failures: Attempts {
                     count: failures,
@@ -303,7 +313,7 @@ fn a_scheduled_backup_is_taken_when_it_is_due_and_its_backoff_has_passed() {
         assert_eq!(decision.next_scheduled_in, delay.map(Duration::from_secs));
         assert_eq!(
             decision.take,
-            delay.is_none().then_some(BackupTrigger::Scheduled)
+            delay.is_none().then_some(BackupReason::Scheduled)
         );
     }
 }
@@ -332,7 +342,10 @@ fn a_new_backup_is_verified_before_a_retry() {
             &Pins::default(),
         );
         assert_eq!(
-            decision.verify.map(|manifest| manifest.id).as_deref(),
+            decision
+                .backup_to_verify
+                .map(|manifest| manifest.id)
+                .as_deref(),
             expected
         );
     }

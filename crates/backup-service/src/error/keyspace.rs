@@ -26,10 +26,10 @@ pub enum KeyspaceError {
     Io(#[from] std::io::Error),
     /// The safety backup has failed, so the values that the restore would overwrite are not saved.
     #[error("the current data cannot be saved: {0}")]
-    NotSaved(BackupError),
+    SafetyBackupFailed(BackupError),
     /// The prefix restore cannot be saved in the scheduler's state store.
     #[error("the state store does not take the partial restore: {0}")]
-    NotStored(String),
+    NotPersisted(String),
     /// No prefix restore has been requested.
     #[error("there was no partial restore. `restore ID --prefix PREFIX` begins one")]
     NoRestore,
@@ -42,7 +42,7 @@ pub enum KeyspaceError {
     OtherCluster,
     /// The requested revision (first field) is ahead of the cluster's revision (second field).
     #[error("revision {0} is in the future: the cluster is at revision {1}")]
-    Ahead(i64, i64),
+    FutureRevision(i64, i64),
     /// The restore would exceed the quota. The fields are the expected database size and the quota,
     /// in MB.
     #[error(
@@ -57,24 +57,28 @@ pub enum KeyspaceError {
     NoMatch(String),
     /// The given number of keys could not be restored.
     #[error("{0} keys are missing")]
-    Missing(u64),
+    KeysNotRestored(u64),
 }
 
 impl KeyspaceError {
     /// Whether a retry may succeed without an operator's help.
     pub(crate) fn is_transient(&self) -> bool {
         match self {
-            KeyspaceError::Backup(why) | KeyspaceError::NotSaved(why) => matches!(
-                why,
-                BackupError::NoSource(_)
-                    | BackupError::Interrupted(_)
-                    | BackupError::Lock(_)
-                    | BackupError::StillReading(_)
-                    | BackupError::Store(StoreError::Store(_) | StoreError::Silent(..))
-            ),
+            KeyspaceError::Backup(why) | KeyspaceError::SafetyBackupFailed(why) => {
+                matches!(
+                    why,
+                    BackupError::NoSource(_)
+                        | BackupError::Interrupted(_)
+                        | BackupError::Lock(_)
+                        | BackupError::StillReading(_)
+                        | BackupError::Store(
+                            StoreError::Store(_) | StoreError::Silent(..)
+                        )
+                )
+            }
             KeyspaceError::NoSnapshot(_)
             | KeyspaceError::Member(_)
-            | KeyspaceError::NotStored(_) => true,
+            | KeyspaceError::NotPersisted(_) => true,
             _ => false,
         }
     }

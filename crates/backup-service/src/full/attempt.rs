@@ -13,7 +13,7 @@ use tracing::{info, warn};
 use super::{BackupRequest, FullBackups};
 use crate::error::{BackupError, catch_panic};
 use crate::jobs::{Job, JobKind, RegisteredJob};
-use crate::state::{Attempt, Preemption};
+use crate::state::{BackupAttempt, Preemption};
 use parking_lot::MappedMutexGuard;
 
 /// How long to wait for a cancelled backup to stop.
@@ -22,7 +22,7 @@ const CANCEL_TIMEOUT: Duration = Duration::from_secs(20);
 /// deletion continues in the background.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 
-const INTERRUPTED: &str = "the scheduler restarted, or a standby took over";
+const INTERRUPTED_MESSAGE: &str = "the scheduler restarted, or a standby took over";
 
 /// A new backup's ID, and the exclusive right to write that backup. Its job is already registered,
 /// so the backup can be cancelled before it runs.
@@ -33,11 +33,11 @@ pub(crate) struct ReservedBackup {
 }
 
 impl FullBackups {
-    fn state(&self) -> MappedMutexGuard<'_, Attempt> {
+    fn state(&self) -> MappedMutexGuard<'_, BackupAttempt> {
         self.env.lock_state_part(|state| &mut state.attempt)
     }
 
-    fn change_attempt<T>(&self, change: impl FnOnce(&mut Attempt) -> T) -> T {
+    fn change_attempt<T>(&self, change: impl FnOnce(&mut BackupAttempt) -> T) -> T {
         self.env.update(|state| change(&mut state.attempt))
     }
 
@@ -61,13 +61,13 @@ impl FullBackups {
         requested_by: &str,
         parent: &Job,
     ) -> Result<ReservedBackup, BackupError> {
-        self.reserve_for(&BackupRequest {
+        self.reserve_for_request(&BackupRequest {
             parent: parent.clone(),
             ..BackupRequest::regular(requested_by)
         })
     }
 
-    pub(super) fn reserve_for(
+    pub(super) fn reserve_for_request(
         &self,
         request: &BackupRequest,
     ) -> Result<ReservedBackup, BackupError> {
@@ -105,7 +105,7 @@ impl FullBackups {
 
     /// Calls `start` until it is not refused with `Busy`. Before each retry, this waits for the
     /// running backup to end, and preempts it if it belongs to the default schedule.
-    pub(crate) async fn when_idle<T>(
+    pub(crate) async fn start_when_idle<T>(
         &self,
         start: impl Fn() -> Result<T, BackupError>,
     ) -> Result<T, BackupError> {
@@ -141,19 +141,19 @@ impl FullBackups {
             })
         });
         let result = catch_panic(async { written.await?? }).await;
-        let committed = self.state().committed.take();
+        let committed = self.state().written_manifest.take();
         match &result {
             Ok(manifest) => {
                 let (revision, bytes) = (manifest.revision, manifest.archive_bytes);
                 info!(id, revision, bytes, "the backup is complete");
                 drop(write_guard);
                 self.repository.add(manifest.clone());
-                self.forget(&id);
+                self.clear_attempt(&id);
                 self.env.announce(What::BackupComplete { id }, None);
             }
             Err(why) => {
                 if let Some(manifest) = committed {
-                    self.discard(manifest).await;
+                    self.delete_failed_backup(manifest).await;
                 }
                 drop(write_guard);
                 self.record_failure(id, why);
@@ -173,14 +173,14 @@ impl FullBackups {
     ) -> Result<Manifest, BackupError> {
         // Remember the manifest first, so that it can be deleted after a failure. A write that
         // fails or is dropped may still have reached the store.
-        self.state().committed = Some(Manifest {
+        self.state().written_manifest = Some(Manifest {
             is_encrypted: !store.key_ids().is_empty(),
             ..manifest.clone()
         });
         Ok(writing.finish(manifest).await?)
     }
 
-    async fn discard(&self, manifest: Manifest) {
+    async fn delete_failed_backup(&self, manifest: Manifest) {
         let retention = Arc::clone(&self.retention);
         let discarded = self.env.jobs.spawn(async move {
             let id = manifest.id.clone();
@@ -196,7 +196,7 @@ impl FullBackups {
     fn record_failure(&self, id: String, why: &BackupError) {
         if self.state().preemption == Preemption::Requested {
             info!(id, "the scheduled backup gives way to a request");
-            self.forget(&id);
+            self.clear_attempt(&id);
             return;
         }
         let error = if is_lack_of_space(why) {
@@ -220,15 +220,15 @@ impl FullBackups {
     }
 
     /// Records that `copied` of `length` bytes of the running backup have been copied.
-    pub(crate) fn note_progress(&self, copied: u64, length: u64, job: &Job) {
-        job.progress();
+    pub(crate) fn record_progress(&self, copied: u64, length: u64, job: &Job) {
+        job.report_progress();
         if let Some(backup) = &mut self.state().backup {
             (backup.copied_bytes, backup.database_bytes) = (copied, length);
         }
     }
 
     /// Clears the tracked attempt if it is backup `id`, which has completed or failed.
-    pub(crate) fn forget(&self, id: &str) {
+    pub(crate) fn clear_attempt(&self, id: &str) {
         self.change_attempt(|attempt| {
             attempt.backup.take_if(|it| it.id == id);
         });
@@ -257,9 +257,9 @@ impl FullBackups {
             .await
             .map_err(|_| BackupError::Busy(id.to_owned()))?;
         if was_running && failed.is_some() {
-            self.change_attempt(|attempt| attempt.cancelled = Some(id.to_owned()));
+            self.change_attempt(|attempt| attempt.cancelled_id = Some(id.to_owned()));
         }
-        self.forget(id);
+        self.clear_attempt(id);
         Ok(failed)
     }
 
@@ -271,10 +271,10 @@ impl FullBackups {
         };
         let attempt = self.state();
         let has_id = |backup: &&Backup| backup.id == *id;
-        let cause = if attempt.cancelled.as_ref() == Some(id) {
+        let cause = if attempt.cancelled_id.as_ref() == Some(id) {
             Some(BackupError::Canceled.to_string())
         } else if attempt.interrupted.iter().any(|backup| has_id(&backup)) {
-            Some(INTERRUPTED.to_owned())
+            Some(INTERRUPTED_MESSAGE.to_owned())
         } else {
             // The listing that missed the backup may already have turned it from an interrupted
             // into a failed attempt.
@@ -304,7 +304,7 @@ impl FullBackups {
                 .get(&backup.id)
                 .is_none_or(|entry| entry.manifest.is_placeholder())
         {
-            let error = BackupError::Interrupted(INTERRUPTED.to_owned());
+            let error = BackupError::Interrupted(INTERRUPTED_MESSAGE.to_owned());
             self.announce_failure(backup.id.clone(), &error);
             // Do not replace an attempt of the current scheduler, which matters more.
             self.change_attempt(|attempt| {
@@ -343,7 +343,7 @@ fn is_lack_of_space(error: &BackupError) -> bool {
     }
 }
 
-impl Attempt {
+impl BackupAttempt {
     fn begin(
         &mut self,
         request: &BackupRequest,
@@ -373,7 +373,7 @@ impl Attempt {
 
         let backup = Backup {
             id: store::id(begun_at_ms),
-            by: request.by.clone(),
+            by: request.requested_by.clone(),
             label: request.label.clone(),
             is_scheduled: request.trigger.is_scheduled(),
             begun_at_ms,

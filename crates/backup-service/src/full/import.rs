@@ -219,7 +219,8 @@ impl FullBackups {
     ) -> Result<Backup, BackupError> {
         let by = format!("import by {by}");
         let reserve = || self.reserve(&by, &Job::default());
-        let reserved = tokio::time::timeout(BUSY_TIMEOUT, self.when_idle(reserve)).await;
+        let reserved =
+            tokio::time::timeout(BUSY_TIMEOUT, self.start_when_idle(reserve)).await;
         let reservation = reserved.unwrap_or_else(|_| reserve())?;
         let this = Arc::clone(self);
         // It comes to an end also if nobody waits for it any more.
@@ -234,7 +235,7 @@ impl FullBackups {
                 && !matches!(why, BackupError::Canceled)
             {
                 // Whoever sent it is told.
-                this.forget(&id);
+                this.clear_attempt(&id);
             }
             Ok(this
                 .repository
@@ -310,7 +311,7 @@ impl FullBackups {
             }
             if let Some(writing) = &mut writing {
                 writing.put(&piece).await?;
-                self.note_progress(received, length, job);
+                self.record_progress(received, length, job);
             }
             if let Some(sender) = &sender {
                 // What the parser does not understand is left to etcd.
@@ -355,7 +356,8 @@ impl FullBackups {
             .await?;
         let mut writing = store.begin(&known.cluster_id, backup.begun_at_ms, length)?;
         // No key is empty, so this finds only the revision.
-        let wanted = (known.revision == 0).then(|| ReadFilter::of("", Some(""), false));
+        let wanted = (known.revision == 0)
+            .then(|| ReadFilter::for_prefix_or_key("", Some(""), false));
         let copied = self.scan(source, wanted, Some(&mut writing), job);
         let Scanned {
             contents, database, ..
@@ -369,7 +371,7 @@ impl FullBackups {
         let manifest = Manifest {
             format: FORMAT,
             id: backup.id.clone(),
-            service: self.env.service.clone(),
+            service: self.env.service_name.clone(),
             etcd_version: match known.etcd_version.is_empty() {
                 true => contents.cluster_version.unwrap_or_default(),
                 false => known.etcd_version,

@@ -19,7 +19,7 @@ use crate::jobs::Job;
 #[derive(Clone)]
 pub(crate) struct BackupRequest {
     /// Who requested the backup, as `backup list` shows it.
-    pub(crate) by: String,
+    pub(crate) requested_by: String,
     /// The job that requested the backup, or a root job. Its initiator shows the circuit breaker
     /// whether an operator made the request.
     pub(crate) parent: Job,
@@ -45,7 +45,7 @@ impl BackupRequest {
     /// Returns the request for a regular backup, which is followed by retention and verification.
     pub(crate) fn regular(by: &str) -> Self {
         BackupRequest {
-            by: by.to_owned(),
+            requested_by: by.to_owned(),
             parent: Job::default(),
             kind: BackupKind::Regular,
             trigger: Trigger::Request,
@@ -59,7 +59,7 @@ impl BackupRequest {
     /// `restored_id` is restored.
     pub(crate) fn safety(restored_id: &str, parent: &Job) -> Self {
         BackupRequest {
-            by: format!("{} {restored_id}", BackupKind::SAFETY_PREFIX),
+            requested_by: format!("{} {restored_id}", BackupKind::SAFETY_PREFIX),
             parent: parent.clone(),
             kind: BackupKind::Safety,
             trigger: Trigger::Request,
@@ -101,7 +101,7 @@ impl FullBackups {
         self: &Arc<Self>,
         request: BackupRequest,
     ) -> Result<RunningBackup, BackupError> {
-        let reservation = self.reserve_for(&request)?;
+        let reservation = self.reserve_for_request(&request)?;
         Ok(RunningBackup {
             backup: reservation.backup.clone(),
             result: self
@@ -116,7 +116,7 @@ impl FullBackups {
         self: &Arc<Self>,
         request: BackupRequest,
     ) -> Result<RunningBackup, BackupError> {
-        let submitted = self.when_idle(|| self.submit(request.clone()));
+        let submitted = self.start_when_idle(|| self.submit(request.clone()));
         request.parent.wait_for(submitted).await
     }
 
@@ -141,7 +141,7 @@ impl FullBackups {
                 env.cluster.wait_for_probes().await;
                 // Read the auth revision before the snapshot, so that any later change of users or
                 // roles causes another backup.
-                let auth = steps::auth(&self).await;
+                let auth = steps::read_auth_state(&self).await;
                 let snapshot = env.cluster.snapshot(donors, job.initiator()).await;
                 Ok((auth, snapshot.map_err(BackupError::NoSource)?))
             });
@@ -152,8 +152,8 @@ impl FullBackups {
             let mut manifest = Manifest {
                 format: FORMAT,
                 id: backup.id,
-                service: env.service.clone(),
-                timeline: repository.catalog().info(&cluster_id).cloned(),
+                service: env.service_name.clone(),
+                timeline: repository.catalog().timeline_info(&cluster_id).cloned(),
                 cluster_id,
                 pod: source.pod.to_string(),
                 etcd_version: snapshot.version.clone(),
@@ -180,14 +180,14 @@ impl FullBackups {
             let copied = job.interruptible(async {
                 // 4. Copy the snapshot, while the member counts its keys.
                 let (copied, content) = tokio::join!(
-                    steps::copy(
+                    steps::copy_snapshot(
                         &self,
-                        snapshot.pieces,
+                        snapshot.chunks,
                         snapshot.length,
                         &mut writing,
                         &job
                     ),
-                    steps::content(&self, &source, manifest.revision)
+                    steps::read_content(&self, &source, manifest.revision)
                 );
                 copied?;
                 manifest.content = content;
@@ -219,7 +219,7 @@ impl FullBackups {
             matches!(result, Err(BackupError::Store(StoreError::Store(_))));
         if is_store_error && request.retention != RetentionMode::Never {
             self.retention
-                .delete_old(request.trigger, &request.parent)
+                .delete_expired(request.trigger, &request.parent)
                 .await;
         }
         let manifest = result?;

@@ -12,10 +12,10 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use super::FullBackups;
-use crate::cluster::{MemberEndpoint, RequestLimits};
+use crate::cluster::{MemberEndpoint, RequestTimeouts};
 use crate::error::BackupError;
 use crate::jobs::Job;
-use crate::recorder::{CHANGE_FLUSH_TIMEOUT, auth_of};
+use crate::recorder::{CHANGE_FLUSH_TIMEOUT, auth_from_status};
 use etcd_admin::EtcdError;
 use futures_util::stream::BoxStream;
 
@@ -27,29 +27,29 @@ pub(super) async fn check_for_data_loss(
     manifest: &mut Manifest,
 ) {
     let catalog = backups.repository.catalog();
-    manifest.doubt = catalog.doubt(manifest);
+    manifest.doubt = catalog.suspect_data_loss(manifest);
     manifest.largest_before = Some(catalog.largest_backup(&manifest.cluster_id));
     let is_explained = Box::pin(is_explained_by_leases(backups, manifest));
-    if timeout(SEARCH_TIMEOUT, is_explained).await == Ok(Some(true)) {
+    if timeout(ANALYSIS_TIMEOUT, is_explained).await == Ok(Some(true)) {
         manifest.doubt = None;
     }
-    let search = timeout(SEARCH_TIMEOUT, intact_revision(backups, store, manifest));
+    let search = timeout(ANALYSIS_TIMEOUT, intact_revision(backups, store, manifest));
     manifest.intact_revision = search.await.ok().flatten();
 }
 
-pub(super) async fn auth(backups: &FullBackups) -> Option<Auth> {
-    for source in &backups.env.view().members.reachable {
+pub(super) async fn read_auth_state(backups: &FullBackups) -> Option<Auth> {
+    for source in &backups.env.view().members.healthy_endpoints {
         let request = async {
             backups
                 .env
                 .cluster
-                .connect(&source.url, RequestLimits::Short)
+                .connect(&source.url, RequestTimeouts::Short)
                 .await?
                 .authentication()
                 .await
         };
         if let Ok(status) = Box::pin(request).await {
-            return Some(auth_of(status));
+            return Some(auth_from_status(status));
         }
     }
     None
@@ -58,7 +58,7 @@ pub(super) async fn auth(backups: &FullBackups) -> Option<Auth> {
 /// Returns the number and the hash of a member's keys at `revision`, for a later comparison with
 /// the backup. The keys of a large database are only counted, because a member serves no clients
 /// while it hashes.
-pub(super) async fn content(
+pub(super) async fn read_content(
     backups: &FullBackups,
     source: &MemberEndpoint,
     revision: i64,
@@ -68,7 +68,7 @@ pub(super) async fn content(
         let member = backups
             .env
             .cluster
-            .connect(url, RequestLimits::Default)
+            .connect(url, RequestTimeouts::Default)
             .await?;
         if backups.env.view().members.can_hash_keys {
             member.content(revision).await
@@ -84,7 +84,7 @@ pub(super) async fn content(
 
 /// Copies a whole snapshot into the archive. The stream ends without an error only if the checksum
 /// matches.
-pub(super) async fn copy(
+pub(super) async fn copy_snapshot(
     backups: &FullBackups,
     mut chunks: BoxStream<'static, Result<Vec<u8>, EtcdError>>,
     length: u64,
@@ -96,14 +96,14 @@ pub(super) async fn copy(
         let chunk = chunk.map_err(|why| BackupError::Interrupted(why.to_string()))?;
         writing.put(&chunk).await?;
         copied += chunk.len() as u64;
-        backups.note_progress(copied, length, job);
+        backups.record_progress(copied, length, job);
     }
     Ok(())
 }
 
 /// The time limit for each analysis of a backup that seems to have lost data. The backup is not
 /// complete until the analysis has ended.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
+const ANALYSIS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Whether leases explain why a backup seems to have lost keys: it has enough keys if the earlier
 /// backup's leased keys are not counted. Returns `None` if that does not apply or cannot be
@@ -148,7 +148,7 @@ async fn intact_revision(
         return catalog.intact_revision(&doubt.better);
     };
     let mut search = DeletionSearch::default();
-    let mut batches = pin!(backups.repository.batches(
+    let mut batches = pin!(backups.repository.read_batches(
         store,
         &suspect_backup.cluster_id,
         segments

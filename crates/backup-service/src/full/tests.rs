@@ -40,7 +40,8 @@ async fn nobody_gives_a_snapshot() {
 async fn a_backup_of_a_killed_scheduler_has_its_cause_at_once() {
     let state = tempfile::tempdir().unwrap();
     let (options, state_store) = (samples::options_in(state.path()), Arc::default());
-    let start = || samples::backups_with(&options, samples::healthy_view(), &state_store);
+    let start =
+        || samples::backups_with_state(&options, samples::healthy_view(), &state_store);
     let first = start();
     let running = first.full.reserve("one", &Job::default()).unwrap().backup;
     first.persist().await;
@@ -169,7 +170,7 @@ async fn a_refused_delete_does_not_stop_the_others() {
     });
     backups
         .retention
-        .delete_old(Trigger::Request, &Job::default())
+        .delete_expired(Trigger::Request, &Job::default())
         .await;
     assert_eq!(store.list().await.unwrap().len(), 2);
     let warnings = backups.warnings();
@@ -180,7 +181,7 @@ async fn a_refused_delete_does_not_stop_the_others() {
     std::fs::remove_dir(&oldest).unwrap();
     backups
         .retention
-        .delete_old(Trigger::Request, &Job::default())
+        .delete_expired(Trigger::Request, &Job::default())
         .await;
     assert_eq!(store.list().await.unwrap().len(), 1);
     assert_eq!(
@@ -200,7 +201,7 @@ async fn five_are_kept_and_the_list_says_which_go_next() {
     let backups = backups(state.path(), view);
     backups
         .repository
-        .edit_config(|own| (own.is_own_disk, own.keep.last) = (false, 5));
+        .edit_config(|own| (own.is_default_store, own.keep.last) = (false, 5));
     std::fs::create_dir(state.path().join(DEFAULT_STORE_DIRECTORY)).unwrap();
     let store = backups.repository.store().await.unwrap();
     for day in 0..6 {
@@ -210,7 +211,7 @@ async fn five_are_kept_and_the_list_says_which_go_next() {
     write(&store, 6 * 86_400, manifest).await;
     backups
         .retention
-        .delete_old(Trigger::Request, &Job::default())
+        .delete_expired(Trigger::Request, &Job::default())
         .await;
     let left = store.list().await.unwrap();
     let ids = before.backups.into_iter().map(|it| it.id);
@@ -236,7 +237,7 @@ async fn a_worse_backup_displaces_no_good_one() {
     for (second, revision) in (1..).zip([5, 6, 30_000, 30_001]) {
         backups.repository.list().await.unwrap();
         let new = at(revision);
-        let doubt = backups.repository.catalog().doubt(&new);
+        let doubt = backups.repository.catalog().suspect_data_loss(&new);
         write(&store, second, Manifest { doubt, ..new }).await;
     }
     backups.repository.edit_config(|config| {
@@ -247,7 +248,7 @@ async fn a_worse_backup_displaces_no_good_one() {
     });
     backups
         .retention
-        .delete_old(Trigger::Request, &Job::default())
+        .delete_expired(Trigger::Request, &Job::default())
         .await;
     let left = store.list().await.unwrap();
     assert_eq!(
@@ -266,7 +267,10 @@ async fn a_worse_backup_displaces_no_good_one() {
     backups.delete(best).await.unwrap();
     assert_eq!(backups.warnings(), [""; 0]);
     assert_eq!(backups.show(LATEST).await.unwrap().id, left[1].id);
-    assert_eq!(backups.repository.catalog().doubt(&at(30_002)), None);
+    assert_eq!(
+        backups.repository.catalog().suspect_data_loss(&at(30_002)),
+        None
+    );
 }
 
 #[tokio::test]
@@ -277,7 +281,7 @@ async fn a_store_that_was_changed_or_is_not_mounted() {
         let backups = backups(state.path(), view);
         if let Some(url) = url {
             backups.repository.edit_config(|settings| {
-                (settings.url, settings.is_own_disk) = (url, false)
+                (settings.url, settings.is_default_store) = (url, false)
             });
         }
         backups
@@ -453,7 +457,7 @@ async fn a_backup_from_the_future_leads_nothing_astray() {
     });
     backups
         .retention
-        .delete_old(Trigger::Request, &Job::default())
+        .delete_expired(Trigger::Request, &Job::default())
         .await;
     assert_eq!(ids(&store.list().await.unwrap()), [7, 6]);
     backups.delete(&all[1].id).await.unwrap();
@@ -488,7 +492,9 @@ async fn backups_of_another_installation_stay_until_they_are_taken_over() {
     for minutes_ago in [2, 1] {
         put_backup(&backups, "aa", minutes_ago).await;
     }
-    backups.repository.edit_config(|it| it.is_own_disk = false);
+    backups
+        .repository
+        .edit_config(|it| it.is_default_store = false);
     backups.repository.edit_config(|config| {
         config.keep = Keep {
             last: 1,
@@ -497,7 +503,7 @@ async fn backups_of_another_installation_stay_until_they_are_taken_over() {
     });
     backups
         .retention
-        .delete_old(Trigger::Request, &Job::default())
+        .delete_expired(Trigger::Request, &Job::default())
         .await;
     assert_eq!(backups.repository.manifests().await.len(), 3);
     assert_eq!(backups.host.events()[0], What::BackupDeleted { id: old.id });
@@ -506,10 +512,10 @@ async fn backups_of_another_installation_stay_until_they_are_taken_over() {
 
     backups
         .repository
-        .edit_config(|it| it.taken_over = vec!["aa".into()]);
+        .edit_config(|it| it.taken_over_clusters = vec!["aa".into()]);
     backups
         .retention
-        .delete_old(Trigger::Request, &Job::default())
+        .delete_expired(Trigger::Request, &Job::default())
         .await;
     assert_eq!(backups.repository.manifests().await.len(), 2);
 }
@@ -521,7 +527,8 @@ async fn taking_over_an_old_cluster_does_not_hide_newer_backups() {
     put_backup(&backups, "aa", 9).await;
     let newest = put_backup(&backups, "bb", 1).await;
     backups.repository.edit_config(|settings| {
-        (settings.is_own_disk, settings.taken_over) = (false, vec!["aa".into()])
+        (settings.is_default_store, settings.taken_over_clusters) =
+            (false, vec!["aa".into()])
     });
     assert_eq!(backups.show(LATEST).await.unwrap().id, newest.id);
 }

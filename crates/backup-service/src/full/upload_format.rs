@@ -30,7 +30,7 @@ pub(super) async fn decompress_zstd(mut data: ByteStream) -> Result<ByteStream, 
     let reader = ZstdReader {
         decoder: Decoder::new().map_err(|error| error.to_string())?,
         input: head.into(),
-        rest: data,
+        unread_input: data,
     };
     let chunks = stream::try_unfold(reader, async |mut reader| {
         Ok(reader.next().await?.map(|chunk| (chunk, reader)))
@@ -41,7 +41,7 @@ pub(super) async fn decompress_zstd(mut data: ByteStream) -> Result<ByteStream, 
 struct ZstdReader {
     decoder: Decoder<'static>,
     input: Bytes,
-    rest: ByteStream,
+    unread_input: ByteStream,
 }
 
 impl ZstdReader {
@@ -58,7 +58,7 @@ impl ZstdReader {
                 return Ok(Some(output.into()));
             }
             if self.input.is_empty() {
-                match self.rest.try_next().await? {
+                match self.unread_input.try_next().await? {
                     Some(chunk) => self.input = chunk,
                     None => return Ok(None),
                 }

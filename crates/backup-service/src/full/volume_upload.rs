@@ -43,7 +43,7 @@ pub enum VolumeData {
     /// weeks.
     Replaced {
         /// What has replaced the data: a backup ID, or a description.
-        by: String,
+        replaced_by: String,
     },
     /// The volume is retained after its pod has left it. Its backup is pinned for as long as
     /// `ClusterView::volume_backups` lists it.
@@ -58,7 +58,9 @@ pub enum VolumeData {
 impl FullBackups {
     fn safety_manifest(&self, volume: &VolumeUpload) -> Manifest {
         let by = match &volume.data {
-            VolumeData::Replaced { by } => format!("{} {by}", BackupKind::SAFETY_PREFIX),
+            VolumeData::Replaced { replaced_by: by } => {
+                format!("{} {by}", BackupKind::SAFETY_PREFIX)
+            }
             VolumeData::Retained {
                 host,
                 is_database_only,
@@ -73,7 +75,11 @@ impl FullBackups {
         };
         let cluster_id = volume.cluster_id.to_string();
         Manifest {
-            timeline: self.repository.catalog().info(&cluster_id).cloned(),
+            timeline: self
+                .repository
+                .catalog()
+                .timeline_info(&cluster_id)
+                .cloned(),
             cluster_id,
             pod: volume.pod.to_string(),
             etcd_version: volume
@@ -90,7 +96,7 @@ impl FullBackups {
     /// Deletes earlier uploads of the same data that could not be read back, after the data has
     /// been stored again. Those duplicates would otherwise displace other safety backups.
     async fn discard_duplicate_uploads(&self, origin: &UploadOrigin) {
-        let mut duplicates = self.env.state().unread_uploads.clone();
+        let mut duplicates = self.env.state().unchecked_uploads.clone();
         duplicates.retain(|(other, _)| other == origin);
         for (_, id) in duplicates {
             match timeout(DISCARD_TIMEOUT, self.retention.discard_duplicate(&id)).await {
@@ -104,7 +110,7 @@ impl FullBackups {
         let catalog = self.repository.catalog();
         self.env
             .state()
-            .unread_uploads
+            .unchecked_uploads
             .retain(|(_, id)| catalog.get(id).is_some());
     }
 
@@ -125,7 +131,7 @@ impl FullBackups {
         };
         let saved = catch_panic(async {
             let reserve = || self.reserve(&manifest.by, &Job::default());
-            let reservation = self.when_idle(reserve).await?;
+            let reservation = self.start_when_idle(reserve).await?;
             let mut read_error = None;
             let write_and_read_back = async |backup, job: Job| {
                 let manifest = self.copy(&backup, upload, true, manifest, &job).await?;
@@ -147,7 +153,10 @@ impl FullBackups {
             let manifest = self.supervise(reservation, write_and_read_back).await?;
             self.discard_duplicate_uploads(&origin).await;
             if let Some(error) = read_error {
-                self.env.state().unread_uploads.push((origin, manifest.id));
+                self.env
+                    .state()
+                    .unchecked_uploads
+                    .push((origin, manifest.id));
                 return Err(error);
             }
             Ok(manifest.id)

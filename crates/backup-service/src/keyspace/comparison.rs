@@ -40,7 +40,7 @@ impl KeyReader {
         let mut result = MemberHashes::default();
         for pod in pods {
             let read = self
-                .keys_from(Some(pod), &ReadFilter::default(), &job)
+                .read_member_keys(Some(pod), &ReadFilter::default(), &job)
                 .await;
             let (database, source) = read.map_err(|why| why.to_string())?;
             if result.hashes.is_empty() {

@@ -31,12 +31,13 @@ pub struct UsageMeasurement {
     pub at_ms: u64,
     /// The space that each key prefix uses, or the reason why the measurement failed.
     pub usage: Result<Usage, String>,
-    at: Instant,
+    finished_at: Instant,
 }
 
 impl UsageMeasurement {
     fn is_fresh(&self) -> bool {
-        self.at.elapsed() < self.usage.as_ref().map_or(FAILURE_TTL, |_| SUCCESS_TTL)
+        self.finished_at.elapsed()
+            < self.usage.as_ref().map_or(FAILURE_TTL, |_| SUCCESS_TTL)
     }
 }
 
@@ -79,18 +80,25 @@ impl UsageMeter {
         depth: u8,
         job: &Job,
     ) -> Result<Usage, KeyspaceError> {
-        let filter = ReadFilter::of(prefix, None, false);
+        let filter = ReadFilter::for_prefix_or_key(prefix, None, false);
         let (database, _) = self.keys.read_current_keys(&filter, job).await?;
-        spawn_thread(move || Ok(etcd_keys::usage::of(&database, &filter.prefix, depth)?))
-            .await
+        spawn_thread(move || {
+            Ok(etcd_keys::usage::by_prefix(
+                &database,
+                &filter.prefix,
+                depth,
+            )?)
+        })
+        .await
     }
 
     async fn measure(&self, prefix: &str, job: &Job) -> UsageMeasurement {
-        let usage = Box::pin(self.usage(prefix, etcd_keys::usage::DEPTH, job)).await;
+        let usage =
+            Box::pin(self.usage(prefix, etcd_keys::usage::DEFAULT_DEPTH, job)).await;
         UsageMeasurement {
             at_ms: self.env.now_ms(),
             usage: usage.map_err(|why| why.to_string()),
-            at: Instant::now(),
+            finished_at: Instant::now(),
         }
     }
 

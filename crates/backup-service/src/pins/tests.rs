@@ -7,7 +7,7 @@ use etcd_backup::catalog::Trigger;
 use super::*;
 use crate::decision::decide;
 use crate::decision::tests::{
-    HOUR_MS, backup, catalog, deleted, retention, three_backups,
+    HOUR_MS, backup, catalog, describe_deletions, retention_requests, three_backups,
 };
 
 /// A model of one scheduler's pins, with a store in which every write succeeds.
@@ -15,13 +15,13 @@ use crate::decision::tests::{
 struct Installation {
     backups: Vec<Manifest>,
     files: BTreeSet<PinFile>,
-    held: HeldPins,
-    facts: PinFacts,
+    held_pins: HeldPins,
+    inputs: PinInputs,
     is_default_store: bool,
 }
 
 impl Installation {
-    fn with(backups: &[Manifest]) -> Self {
+    fn with_backups(backups: &[Manifest]) -> Self {
         Installation {
             backups: backups.to_vec(),
             ..Installation::default()
@@ -29,40 +29,43 @@ impl Installation {
     }
 
     fn catalog(&self, now_ms: u64) -> Catalog {
-        catalog(&self.backups, now_ms).with(|listing, _, policy| {
+        catalog(&self.backups, now_ms).with_change(|listing, _, policy| {
             listing.pins = Arc::new(self.files.clone());
-            policy.is_own_disk = self.is_default_store;
+            policy.is_default_store = self.is_default_store;
         })
     }
 
     /// Writes and removes the pin files, and returns the backups and segments that retention would
     /// delete if it keeps only one backup.
-    fn expired(&mut self, now_ms: u64) -> String {
-        self.held.update(&self.catalog(now_ms), &self.facts);
-        for pin in self.held.unwritten() {
+    fn sync_and_list_expired(&mut self, now_ms: u64) -> String {
+        self.held_pins.update(&self.catalog(now_ms), &self.inputs);
+        for pin in self.held_pins.unwritten() {
             self.files
                 .insert(PinFile::new(pin.clone(), TimelineId::new("c1")));
         }
-        for file in self.held.obsolete_files(&self.catalog(now_ms), &self.facts) {
+        for file in self
+            .held_pins
+            .obsolete_files(&self.catalog(now_ms), &self.inputs)
+        {
             self.files.remove(&file);
         }
         let catalog = self.catalog(now_ms);
-        self.held.update(&catalog, &self.facts);
-        assert_eq!(self.held.unwritten().count(), 0);
-        let pins = Pins::new(catalog.listing(), &self.held, now_ms);
-        deleted(&decide(&catalog, &retention(), &pins))
+        self.held_pins.update(&catalog, &self.inputs);
+        assert_eq!(self.held_pins.unwritten().count(), 0);
+        let pins = Pins::new(catalog.listing(), &self.held_pins, now_ms);
+        describe_deletions(&decide(&catalog, &retention_requests(), &pins))
     }
 
     fn lose_state(&mut self, now_ms: u64) {
-        self.held = HeldPins::default();
-        self.facts = PinFacts {
+        self.held_pins = HeldPins::default();
+        self.inputs = PinInputs {
             adopted_at_ms: Some(now_ms),
-            ..PinFacts::default()
+            ..PinInputs::default()
         };
     }
 }
 
-fn safety(id: &str, revision: i64) -> Manifest {
+fn safety_manifest(id: &str, revision: i64) -> Manifest {
     Manifest {
         kind: Some(BackupKind::Safety),
         ..backup(id, revision)
@@ -72,7 +75,7 @@ fn safety(id: &str, revision: i64) -> Manifest {
 #[test]
 fn a_safety_backup_stays_for_two_weeks_however_many_follow_it() {
     let backups =
-        [1, 2, 3, 4, 5].map(|number| safety(&format!("s{number}"), number * 10));
+        [1, 2, 3, 4, 5].map(|number| safety_manifest(&format!("s{number}"), number * 10));
     for (is_default_store, now_ms, expected) in [
         (false, TWO_WEEKS_MS, ""),
         (false, TWO_WEEKS_MS + HOUR_MS, "s1"),
@@ -81,13 +84,13 @@ fn a_safety_backup_stays_for_two_weeks_however_many_follow_it() {
     ] {
         let mut installation = Installation {
             is_default_store,
-            ..Installation::with(&backups)
+            ..Installation::with_backups(&backups)
         };
         // Pin all safety backups except the newest.
         for backup in &backups[..4] {
-            installation.held.add(safety_backup(backup));
+            installation.held_pins.add(safety_backup(backup));
         }
-        let expired = installation.expired(now_ms);
+        let expired = installation.sync_and_list_expired(now_ms);
         assert_eq!(expired.trim_end_matches("11 16 21 26").trim(), expected);
     }
 }
@@ -103,12 +106,16 @@ fn the_backup_before_each_upgrade_stays_for_two_weeks() {
         ("t2", TWO_WEEKS_MS + HOUR_MS, "a "),
         ("t2", TWO_WEEKS_MS + 2 * HOUR_MS, "a b "),
     ] {
-        let mut installation = Installation::with(&backups);
-        installation.held.add(before_upgrade(&backups[0], "t1"));
-        installation.expired(DAY_MS);
-        installation.held.add(before_upgrade(&backups[1], target));
+        let mut installation = Installation::with_backups(&backups);
+        installation
+            .held_pins
+            .add(before_upgrade(&backups[0], "t1"));
+        installation.sync_and_list_expired(DAY_MS);
+        installation
+            .held_pins
+            .add(before_upgrade(&backups[1], target));
         assert_eq!(
-            installation.expired(now_ms),
+            installation.sync_and_list_expired(now_ms),
             format!("{expected}11 16 21 26"),
             "{target} at {now_ms}"
         );
@@ -118,15 +125,18 @@ fn the_backup_before_each_upgrade_stays_for_two_weeks() {
 #[test]
 fn the_pin_of_a_volume_ends_only_if_this_state_has_seen_the_volume_go() {
     for (is_state_lost, expected) in [(false, "a b"), (true, "b")] {
-        let mut installation = Installation::with(&three_backups());
-        installation.facts.volume_backups.insert("a".to_owned());
-        assert_eq!(installation.expired(1000 * DAY_MS), "b 11 16 21 26");
-        installation.facts.volume_backups.clear();
+        let mut installation = Installation::with_backups(&three_backups());
+        installation.inputs.volume_backups.insert("a".to_owned());
+        assert_eq!(
+            installation.sync_and_list_expired(1000 * DAY_MS),
+            "b 11 16 21 26"
+        );
+        installation.inputs.volume_backups.clear();
         if is_state_lost {
             installation.lose_state(0);
         }
         assert_eq!(
-            installation.expired(1000 * DAY_MS),
+            installation.sync_and_list_expired(1000 * DAY_MS),
             format!("{expected} 11 16 21 26")
         );
     }
@@ -134,11 +144,17 @@ fn the_pin_of_a_volume_ends_only_if_this_state_has_seen_the_volume_go() {
 
 #[test]
 fn the_pin_of_another_installation_holds_and_ends_but_is_never_removed() {
-    let mut installation = Installation::with(&three_backups());
+    let mut installation = Installation::with_backups(&three_backups());
     let foreign = PinFile::new(restore_source("a", 0).unwrap(), TimelineId::new("drill"));
     installation.files.insert(foreign.clone());
-    assert_eq!(installation.expired(DAY_MS - 1), "b 11 16 21 26");
-    assert_eq!(installation.expired(DAY_MS), "a b 11 16 21 26");
+    assert_eq!(
+        installation.sync_and_list_expired(DAY_MS - 1),
+        "b 11 16 21 26"
+    );
+    assert_eq!(
+        installation.sync_and_list_expired(DAY_MS),
+        "a b 11 16 21 26"
+    );
     assert_eq!(installation.files, [foreign].into());
 }
 
@@ -146,9 +162,9 @@ fn the_pin_of_another_installation_holds_and_ends_but_is_never_removed() {
 fn an_adoption_pins_the_backups_of_a_release_without_pin_files_once() {
     let volume_backup = |id, revision| Manifest {
         by: "the retained volume on agent-1".to_owned(),
-        ..safety(id, revision)
+        ..safety_manifest(id, revision)
     };
-    let mut installation = Installation::with(&[
+    let mut installation = Installation::with_backups(&[
         backup("a", 10),
         volume_backup("v", 10),
         backup("b", 20),
@@ -159,9 +175,10 @@ fn an_adoption_pins_the_backups_of_a_release_without_pin_files_once() {
     ]);
     let adopted_at_ms = 2 * HOUR_MS + 1;
     installation.lose_state(adopted_at_ms);
-    assert_eq!(installation.expired(DAY_MS), "c w");
+    assert_eq!(installation.sync_and_list_expired(DAY_MS), "c w");
     let catalog = installation.catalog(DAY_MS);
-    let pins = Pins::new(catalog.listing(), &installation.held, DAY_MS).listed(&catalog);
+    let pins = Pins::new(catalog.listing(), &installation.held_pins, DAY_MS)
+        .for_listed_backups(&catalog);
     assert_eq!(
         BackupOverview::new(BackupList::default(), pins)
             .describe_pins(|at_ms| format!("hour {}", at_ms / HOUR_MS)),
@@ -175,21 +192,24 @@ fn an_adoption_pins_the_backups_of_a_release_without_pin_files_once() {
     // An operator unpins backup `b`.
     installation.files.retain(|file| file.pin.backup != "b");
     assert_eq!(
-        installation.expired(adopted_at_ms + TWO_WEEKS_MS - 1),
+        installation.sync_and_list_expired(adopted_at_ms + TWO_WEEKS_MS - 1),
         "b c w"
     );
     assert_eq!(
-        installation.expired(adopted_at_ms + TWO_WEEKS_MS),
+        installation.sync_and_list_expired(adopted_at_ms + TWO_WEEKS_MS),
         "a b c w 11 16 21 26"
     );
 }
 
 #[test]
 fn an_adoption_guesses_no_pin_where_pins_are_files() {
-    let mut installation = Installation::with(&three_backups());
+    let mut installation = Installation::with_backups(&three_backups());
     installation.backups[2].trigger = Some(Trigger::Request);
     installation.lose_state(DAY_MS);
-    assert_eq!(installation.expired(DAY_MS), "a b 11 16 21 26");
+    assert_eq!(
+        installation.sync_and_list_expired(DAY_MS),
+        "a b 11 16 21 26"
+    );
 }
 
 #[test]
@@ -203,12 +223,18 @@ fn the_point_before_a_key_loss_stays_for_at_least_a_day_after_the_warning() {
         intact_revision: Some(18),
         ..backup("b", 30)
     };
-    let mut installation = Installation::with(&[backup("a", 10), suspect_backup]);
+    let mut installation = Installation::with_backups(&[backup("a", 10), suspect_backup]);
     for now_ms in [100 * DAY_MS, 101 * DAY_MS, 200 * DAY_MS - 1] {
-        assert_eq!(installation.expired(now_ms), "21 26");
+        assert_eq!(installation.sync_and_list_expired(now_ms), "21 26");
         assert_eq!(installation.files.len(), 1);
     }
     installation.backups.push(backup("c", 40));
-    assert_eq!(installation.expired(201 * DAY_MS - 1), "21 26");
-    assert_eq!(installation.expired(201 * DAY_MS), "a 11 16 21 26");
+    assert_eq!(
+        installation.sync_and_list_expired(201 * DAY_MS - 1),
+        "21 26"
+    );
+    assert_eq!(
+        installation.sync_and_list_expired(201 * DAY_MS),
+        "a 11 16 21 26"
+    );
 }

@@ -26,7 +26,7 @@ impl PrefixRestore {
         begun_at_ms: u64,
     ) -> Result<Option<Deletions>, KeyspaceError> {
         let deletions = self.env.host.read_deletions(begun_at_ms).await;
-        deletions.map_err(KeyspaceError::NotStored)
+        deletions.map_err(KeyspaceError::NotPersisted)
     }
 
     /// Starts recording which keys of the running prefix restore clients have deleted, before a
@@ -41,7 +41,7 @@ impl PrefixRestore {
         let (chunk_sender, cluster_keys) = spawn_parser(
             "the snapshot before the compaction".to_owned(),
             false,
-            restore.order.wanted(false),
+            restore.order.read_filter(false),
             self.env.disk.scratch.clone(),
         );
         let this = Arc::clone(self);
@@ -64,7 +64,7 @@ impl PrefixRestore {
         self.validate_cluster(&order)?;
         let mut backup_keys = self.backup_keys.subscribe();
         let has_ended = self.env.wait_until(|state| {
-            let newest = state.restore.prefix.as_ref();
+            let newest = state.restore.prefix_restore.as_ref();
             !newest.is_some_and(|restore| {
                 is_running(restore) && restore.begun_at_ms == begun_at_ms
             })
@@ -93,7 +93,7 @@ impl PrefixRestore {
             return Ok(());
         };
         let saved = self.env.host.save_deletions(begun_at_ms, deletions).await;
-        saved.map_err(KeyspaceError::NotStored)
+        saved.map_err(KeyspaceError::NotPersisted)
     }
 
     /// Waits until the members' NOSPACE alarm is raised or cleared, as `is_raised` selects. Returns

@@ -16,7 +16,7 @@ use crate::error::KeyspaceError;
 use crate::jobs::Job;
 use crate::keyspace::spawn_thread;
 
-use crate::cluster::{Initiator, RequestLimits};
+use crate::cluster::{Initiator, RequestTimeouts};
 
 /// The percentage of the database quota that a prefix restore may fill. At the quota itself, etcd
 /// would refuse the writes of all clients.
@@ -37,7 +37,7 @@ fn validate_quota(needed: u64, quota: u64) -> Result<(), KeyspaceError> {
 fn validate_restore(restore: &Restore<'_>, quota: u64) -> Result<Tally, KeyspaceError> {
     let (requested, current) = (restore.order.revision, restore.cluster.revision);
     if requested > current {
-        return Err(KeyspaceError::Ahead(requested, current));
+        return Err(KeyspaceError::FutureRevision(requested, current));
     }
     let (keys, bytes) = restore.preview()?;
     // etcd accepts deletions on a full database.
@@ -65,16 +65,16 @@ impl PrefixRestore {
     ) -> Result<(), KeyspaceError> {
         let is_same_cluster = self.env.cluster_id() == order.cluster_id;
         let view = self.env.view();
-        let is_about_to_end = view.is_uninstalling || view.prepares_restore();
+        let is_about_to_end = view.is_uninstalling || view.is_preparing_restore();
         if !is_same_cluster || is_about_to_end {
             return Err(KeyspaceError::OtherCluster);
         }
         Ok(())
     }
 
-    fn quota(&self) -> u64 {
+    fn smallest_quota(&self) -> u64 {
         let view = self.env.view();
-        let smallest = view.members.databases.iter().map(|it| it.quota).min();
+        let smallest = view.members.databases.iter().map(|it| it.quota_bytes).min();
         smallest.unwrap_or(view.etcd.quota_bytes)
     }
 
@@ -90,14 +90,17 @@ impl PrefixRestore {
         job: &Job,
     ) -> Result<PrefixPreview, KeyspaceError> {
         let job = &job.on_behalf_of(Initiator::DryRun);
-        let filter = order.wanted(false);
-        let backup = self.snapshots.keys_of(&order.backup, &filter, job).await?;
+        let filter = order.read_filter(false);
+        let backup = self
+            .snapshots
+            .read_backup_keys(&order.backup, &filter, job)
+            .await?;
         let (cluster, _) = self.keys.read_current_keys(&filter, job).await?;
         self.validate_cluster(&order)?;
         if order.revision == 0 {
             order.revision = cluster.revision;
         }
-        let quota = self.quota();
+        let quota = self.smallest_quota();
         spawn_thread(move || {
             let restore = Restore {
                 order: &order,
@@ -120,8 +123,8 @@ impl PrefixRestore {
         order: &PrefixOrder,
         job: &Job,
     ) -> Result<Arc<Database>, KeyspaceError> {
-        let filter = order.wanted(true);
-        let read = self.snapshots.keys_of(&order.backup, &filter, job);
+        let filter = order.read_filter(true);
+        let read = self.snapshots.read_backup_keys(&order.backup, &filter, job);
         Ok(Arc::new(read.await?))
     }
 
@@ -133,20 +136,22 @@ impl PrefixRestore {
         backup: Arc<Database>,
         job: &Job,
     ) -> Result<(), KeyspaceError> {
-        let filter = order.wanted(false);
+        let filter = order.read_filter(false);
         let (cluster, source) = self.keys.read_current_keys(&filter, job).await?;
         let url = &source.url;
         let member = self
             .env
             .cluster
-            .connect(url, RequestLimits::Default)
+            .connect(url, RequestTimeouts::Default)
             .await?;
         let (sender, mut batches) = mpsc::channel(1);
-        let (this, own_order, quota) = (Arc::clone(self), order.clone(), self.quota());
+        let (this, own_order, quota) =
+            (Arc::clone(self), order.clone(), self.smallest_quota());
         // Read the recorded deletions after the snapshot, so that they are not older than the last
         // compaction in the snapshot.
         let deletions = if cluster.compacted > order.revision {
-            self.recorded_deletions(self.get().begun_at_ms).await?
+            self.recorded_deletions(self.latest_or_default().begun_at_ms)
+                .await?
         } else {
             None
         };
@@ -177,11 +182,11 @@ impl PrefixRestore {
             update_progress(&keys);
             match keys.missing() {
                 0 => Ok(()),
-                missing => Err(KeyspaceError::Missing(missing)),
+                missing => Err(KeyspaceError::KeysNotRestored(missing)),
             }
         });
         while let Some((writes, reply)) = batches.recv().await {
-            job.progress();
+            job.report_progress();
             job.set_step(format!("writing to {}", source.pod));
             self.validate_cluster(order)?;
             // Check the quota again before each batch, because clients fill the database too.
@@ -191,7 +196,7 @@ impl PrefixRestore {
                     .members
                     .databases
                     .iter()
-                    .try_for_each(|it| validate_quota(it.in_use, it.quota))?;
+                    .try_for_each(|it| validate_quota(it.used_bytes, it.quota_bytes))?;
             }
             // The thread that produces the batches is waiting for this reply.
             let _ = reply.send(member.write_unchanged(&writes).await?);

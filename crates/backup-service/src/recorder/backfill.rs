@@ -19,11 +19,11 @@ use super::buffer::SegmentBuffer;
 use crate::error::{BackupError, KeyspaceError};
 use crate::jobs::{Job, JobKind};
 use crate::keyspace::spawn_thread;
-use crate::state::recording::Skip;
+use crate::state::recording::SkippedRange;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const BACKOFF: Backoff = Backoff::from_secs(60, 120);
-pub(super) const ATTEMPTS: u8 = 3;
+pub(super) const MAX_BACKFILL_ATTEMPTS: u8 = 3;
 
 impl Recorder {
     /// Fills each gap of the continuous backup once a full backup covers it. Runs for the lifetime
@@ -32,7 +32,7 @@ impl Recorder {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             self.env.wait_for_lock().await;
-            let Some((skip, backup)) = self.take_backfill() else {
+            let Some((skip, backup)) = self.claim_backfill_attempt() else {
                 continue;
             };
             // Persist the attempt count first, so that an attempt counts even if the scheduler runs
@@ -40,7 +40,7 @@ impl Recorder {
             self.env.persist().await;
             let this = Arc::clone(&self);
             let runtime = Handle::current();
-            let Skip {
+            let SkippedRange {
                 until,
                 attempts_left,
                 ..
@@ -63,9 +63,9 @@ impl Recorder {
                         ) =>
                 {
                     warn!(%error, "cannot close the gap of the continuous backup yet");
-                    tokio::time::sleep(
-                        BACKOFF.delay(ATTEMPTS.saturating_sub(attempts_left).into()),
-                    )
+                    tokio::time::sleep(BACKOFF.delay(
+                        MAX_BACKFILL_ATTEMPTS.saturating_sub(attempts_left).into(),
+                    ))
                     .await;
                     continue;
                 }
@@ -83,7 +83,7 @@ impl Recorder {
     /// Uses up one backfill attempt, and returns the skipped revisions that are still missing, with
     /// a full backup that contains them. Returns `None` if no attempt is left or there is no such
     /// backup yet.
-    fn take_backfill(&self) -> Option<(Skip, Manifest)> {
+    fn claim_backfill_attempt(&self) -> Option<(SkippedRange, Manifest)> {
         let attempts_left = self.state().progress.skip.as_ref()?.attempts_left;
         if attempts_left == 0 {
             return None;
@@ -114,7 +114,7 @@ impl Recorder {
     fn backfill(
         &self,
         runtime: &Handle,
-        skip: &Skip,
+        skip: &SkippedRange,
         backup: &Manifest,
         job: &Job,
     ) -> Result<(), BackupError> {
@@ -127,8 +127,8 @@ impl Recorder {
             let Some(mut sealed) = buffer.seal() else {
                 return Ok(());
             };
-            buffer.is_packing = false;
-            job.progress();
+            buffer.is_compressing = false;
+            job.report_progress();
             for (id, ttl) in &mut sealed.leases {
                 *ttl = history.leases.get(id).copied();
             }
@@ -186,11 +186,11 @@ mod tests {
         let next = || {
             backups
                 .recorder
-                .take_backfill()
+                .claim_backfill_attempt()
                 .map(|(skip, backup)| (skip.after.revision, backup.revision))
         };
         backups.repository.list_segments_if_stale().await.unwrap();
-        backups.recorder.state().progress.skip = Some(Skip {
+        backups.recorder.state().progress.skip = Some(SkippedRange {
             cluster_id: String::new(),
             after: head(10),
             until: head(50),

@@ -33,7 +33,7 @@ impl Recorder {
     }
 
     fn read_counters(&self) -> impl Stream<Item = (String, WriteCounters)> + use<> {
-        let sources = self.env.view().members.reachable.clone();
+        let sources = self.env.view().members.healthy_endpoints.clone();
         let readings = sources.into_iter().map(|source| {
             let cluster = Arc::clone(&self.env.cluster);
             async move {

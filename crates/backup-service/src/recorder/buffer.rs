@@ -12,11 +12,11 @@ use etcd_launch::LogPosition;
 
 use crate::state::recording::Ttls;
 
-pub(super) const SEGMENT_BYTES: usize = 8 << 20;
-const SEGMENT_MS: u64 = 10_000;
+pub(super) const MAX_SEGMENT_BYTES: usize = 8 << 20;
+const MAX_SEGMENT_AGE_MS: u64 = 10_000;
 /// If a change may have happened more than this long before the watch received it, it is recorded
 /// with a time range instead of an exact time.
-const LATE_AFTER_MS: u64 = 2_000;
+const INEXACT_TIME_THRESHOLD_MS: u64 = 2_000;
 
 /// The result of a linearizable read, which proves that etcd had acknowledged no revision after
 /// `revision` before the time `at_ms`.
@@ -67,12 +67,12 @@ pub(super) struct SegmentBuffer {
     late_until: i64,
     /// The newest checkpoint whose revision the watch has reached. `ahead` holds the checkpoints
     /// that it has not reached yet.
-    reached: Option<Checkpoint>,
-    ahead: VecDeque<Checkpoint>,
-    pub(super) open: Option<PendingSegment>,
+    reached_checkpoint: Option<Checkpoint>,
+    pending_checkpoints: VecDeque<Checkpoint>,
+    pub(super) open_segment: Option<PendingSegment>,
     /// Whether a full segment is being compressed. Compression takes the memory of two segments, so
     /// the watch has to wait meanwhile.
-    pub(super) is_packing: bool,
+    pub(super) is_compressing: bool,
     /// Whether the watch has ended, so that no more changes will arrive.
     pub(super) has_ended: bool,
     /// An estimate of how much memory a member would need to hold all changes received so far.
@@ -91,10 +91,10 @@ impl SegmentBuffer {
         SegmentBuffer {
             head,
             late_until,
-            reached: None,
-            ahead: VecDeque::new(),
-            open: None,
-            is_packing: false,
+            reached_checkpoint: None,
+            pending_checkpoints: VecDeque::new(),
+            open_segment: None,
+            is_compressing: false,
             has_ended: false,
             received_bytes: 0,
         }
@@ -102,18 +102,21 @@ impl SegmentBuffer {
 
     /// Whether the watch has not yet reached the revision of the latest checkpoint.
     pub(super) fn is_behind(&self) -> bool {
-        !self.ahead.is_empty()
+        !self.pending_checkpoints.is_empty()
     }
 
     pub(super) fn add_checkpoint(&mut self, checkpoint: Checkpoint) {
-        self.ahead.push_back(checkpoint);
-        self.pass_checkpoints();
+        self.pending_checkpoints.push_back(checkpoint);
+        self.advance_checkpoints();
     }
 
-    fn pass_checkpoints(&mut self) {
+    fn advance_checkpoints(&mut self) {
         let revision = self.head.revision;
-        while let Some(it) = self.ahead.pop_front_if(|it| it.revision <= revision) {
-            (self.head.until_ms, self.reached) = (it.at_ms, Some(it));
+        while let Some(it) = self
+            .pending_checkpoints
+            .pop_front_if(|it| it.revision <= revision)
+        {
+            (self.head.until_ms, self.reached_checkpoint) = (it.at_ms, Some(it));
         }
     }
 
@@ -138,10 +141,10 @@ impl SegmentBuffer {
             after_ms,
             seen_ms: now_ms,
             is_late: revision <= self.late_until
-                || now_ms.saturating_sub(after_ms) > LATE_AFTER_MS,
+                || now_ms.saturating_sub(after_ms) > INEXACT_TIME_THRESHOLD_MS,
             records,
         };
-        let open = self.open.get_or_insert_with(|| PendingSegment {
+        let open = self.open_segment.get_or_insert_with(|| PendingSegment {
             segment: Segment {
                 first: revision,
                 from_ms: after_ms,
@@ -161,27 +164,29 @@ impl SegmentBuffer {
         };
         batch.append_to(&mut open.encoded);
         self.head.revision = revision;
-        self.pass_checkpoints();
+        self.advance_checkpoints();
         Ok(())
     }
 
     /// Whether the watch has to wait before it adds more changes.
     pub(super) fn is_full(&self) -> bool {
-        self.is_packing
-            || (self.open.as_ref()).is_some_and(|it| it.encoded.len() >= SEGMENT_BYTES)
+        self.is_compressing
+            || (self.open_segment.as_ref())
+                .is_some_and(|it| it.encoded.len() >= MAX_SEGMENT_BYTES)
     }
 
     /// Whether the open segment has to be stored now.
     pub(super) fn is_due(&self, now_ms: u64) -> bool {
-        let is_old = |it: &PendingSegment| it.opened_ms.abs_diff(now_ms) >= SEGMENT_MS;
-        self.has_ended || self.is_full() || self.open.as_ref().is_some_and(is_old)
+        let is_old =
+            |it: &PendingSegment| it.opened_ms.abs_diff(now_ms) >= MAX_SEGMENT_AGE_MS;
+        self.has_ended || self.is_full() || self.open_segment.as_ref().is_some_and(is_old)
     }
 
     /// Closes the open segment and returns it for upload, or returns `None` if no segment is open.
     pub(super) fn seal(&mut self) -> Option<PendingSegment> {
-        self.is_packing = self.is_full();
-        let mut sealed = self.open.take()?;
-        if let Some(reached) = self.reached {
+        self.is_compressing = self.is_full();
+        let mut sealed = self.open_segment.take()?;
+        if let Some(reached) = self.reached_checkpoint {
             // Each revision after the checkpoint took a Raft entry of its own, which gives a lower
             // bound for the Raft index.
             let revisions_since_checkpoint =
@@ -212,7 +217,7 @@ mod tests {
 
     /// Returns the buffer of a watch that resumes after revision 4 while the cluster is at revision
     /// 6.
-    fn resumed() -> SegmentBuffer {
+    fn resumed_buffer() -> SegmentBuffer {
         let head = Head {
             revision: 4,
             until_ms: 900,
@@ -222,7 +227,7 @@ mod tests {
 
     #[test]
     fn changes_have_a_time_range_if_the_watch_was_interrupted_or_behind() {
-        let mut buffer = resumed();
+        let mut buffer = resumed_buffer();
         for (revision, now_ms) in [(4, 1_010), (5, 1_010), (6, 1_010), (7, 1_020)] {
             buffer.add((revision, Vec::new()), now_ms).unwrap();
         }
@@ -254,16 +259,16 @@ mod tests {
             (None, 99_000, false),
             (Some(1), 10_999, false),
             (Some(1), 11_000, true),
-            (Some(SEGMENT_BYTES - 100), 1_000, false),
-            (Some(SEGMENT_BYTES), 1_000, true),
+            (Some(MAX_SEGMENT_BYTES - 100), 1_000, false),
+            (Some(MAX_SEGMENT_BYTES), 1_000, true),
         ] {
-            let mut buffer = resumed();
+            let mut buffer = resumed_buffer();
             if let Some(bytes) = bytes {
                 buffer.add((5, vec![vec![0; bytes]]), 1_000).unwrap();
             }
             assert_eq!(buffer.is_due(now_ms), expected, "{bytes:?} at {now_ms}");
             buffer.seal();
-            assert_eq!(buffer.is_full(), bytes == Some(SEGMENT_BYTES));
+            assert_eq!(buffer.is_full(), bytes == Some(MAX_SEGMENT_BYTES));
         }
     }
 }

@@ -14,20 +14,20 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
-use super::backfill::ATTEMPTS;
+use super::backfill::MAX_BACKFILL_ATTEMPTS;
 use super::backlog::OverBudget;
 use super::buffer::{Checkpoint, MissedRevision, SegmentBuffer};
-use super::{Recorder, auth_of};
-use crate::cluster::{ClusterView, Member, RequestLimits};
+use super::{Recorder, auth_from_status};
+use crate::cluster::{ClusterView, Member, RequestTimeouts};
 use crate::config::Config;
 use crate::error::{BackupError, catch_panic};
-use crate::state::recording::Skip;
+use crate::state::recording::SkippedRange;
 use futures_util::future::BoxFuture;
 
 pub(super) const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(500);
 const AUTH_POLL_INTERVAL: Duration = Duration::from_secs(10);
-const RETRY_AFTER: Duration = Duration::from_millis(500);
-pub(super) const RETRY_STORE_AFTER: Duration = Duration::from_secs(2);
+const WATCH_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const STORE_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the watch may wait for buffer space before it is closed. Meanwhile, the member keeps
 /// all undelivered events in its memory.
 const BLOCKED_TIMEOUT: Duration = Duration::from_secs(5);
@@ -92,7 +92,9 @@ impl Recorder {
                 .wait_for_view(ClusterView::supports_continuous_backup)
                 .await;
             let _ = config.wait_for(|it| it.options.continuous).await;
-            let recording = self.env.while_locked(self.record(&mut last_pod));
+            let recording = self
+                .env
+                .while_locked(self.record_from_one_member(&mut last_pod));
             let Err(why) = catch_panic(async { recording.await? }).await;
             let is_store_error = !matches!(why, BackupError::NoSource(_));
             let why = why.to_string();
@@ -104,9 +106,9 @@ impl Recorder {
                 }
             }
             sleep(if is_store_error {
-                RETRY_STORE_AFTER
+                STORE_RETRY_INTERVAL
             } else {
-                RETRY_AFTER
+                WATCH_RETRY_INTERVAL
             })
             .await;
         }
@@ -114,13 +116,16 @@ impl Recorder {
 
     /// Watches the most suitable healthy member, avoiding `last_pod` if there is another. Returns
     /// once the watch has failed and all changes that it delivered are stored.
-    async fn record(&self, last_pod: &mut Option<SlotName>) -> Result<!, BackupError> {
+    async fn record_from_one_member(
+        &self,
+        last_pod: &mut Option<SlotName>,
+    ) -> Result<!, BackupError> {
         let config = self.repository.config();
         // The watch continues after the last stored segment, so all segments have to be fetched and
         // listed first.
         self.repository.wait_for_fetch().await;
         self.repository.ensure_listed().await?;
-        let sources = self.env.view().members.reachable.clone();
+        let sources = self.env.view().members.healthy_endpoints.clone();
         let source = sources
             .into_iter()
             .min_by_key(|it| Some(it.pod) == *last_pod);
@@ -135,7 +140,7 @@ impl Recorder {
                 client: self
                     .env
                     .cluster
-                    .connect(&source.url, RequestLimits::Short)
+                    .connect(&source.url, RequestTimeouts::Short)
                     .await?,
             };
             session.run().await
@@ -155,10 +160,10 @@ impl Session<'_> {
         | WatchEnd::TooLarge
         | WatchEnd::Suspended(_) = ended
         {
-            sleep(RETRY_AFTER).await;
+            sleep(WATCH_RETRY_INTERVAL).await;
             let first_checkpoint = self.skip_to_current_revision(&ended).await?;
             Err(ended) =
-                Box::pin(self.resume(start_at(first_checkpoint), first_checkpoint, 0))
+                Box::pin(self.watch_from(head_at(first_checkpoint), first_checkpoint, 0))
                     .await;
         }
         Err(ended)
@@ -178,7 +183,7 @@ impl Session<'_> {
             _ => None,
         };
         timeline
-            .end()
+            .resume_position()
             .into_iter()
             .chain(skipped)
             .max_by_key(|head| head.revision)
@@ -189,11 +194,11 @@ impl Session<'_> {
         let first_checkpoint = self.checkpoint().await?;
         let head = self
             .stored_head()
-            .unwrap_or_else(|| start_at(first_checkpoint));
+            .unwrap_or_else(|| head_at(first_checkpoint));
         let bytes = self
             .check_backlog(head.revision, first_checkpoint.revision)
             .await?;
-        Box::pin(self.resume(head, first_checkpoint, bytes)).await
+        Box::pin(self.watch_from(head, first_checkpoint, bytes)).await
     }
 
     async fn check_backlog(&self, head: i64, revision: i64) -> Result<u64, WatchEnd> {
@@ -214,9 +219,9 @@ impl Session<'_> {
         let stored = self.stored_head();
         self.recorder.update_baselines([i64::MAX; 2]).await;
         let checkpoint = self.checkpoint().await?;
-        let until = start_at(checkpoint);
+        let until = head_at(checkpoint);
         let is_compacted = matches!(cause, WatchEnd::Compacted);
-        let mut pending: Option<Skip> = None;
+        let mut pending: Option<SkippedRange> = None;
         let mut state = self.recorder.state();
         if self.recorder.repository.config().url == self.config.url {
             pending = state.progress.skip.take().filter(|skip| {
@@ -226,11 +231,15 @@ impl Session<'_> {
                 Some(skip) => skip.after,
                 None => stored.unwrap_or(until),
             };
-            state.progress.skip = Some(Skip {
+            state.progress.skip = Some(SkippedRange {
                 cluster_id: self.cluster_id.clone(),
                 after,
                 until,
-                attempts_left: if is_compacted { 0 } else { ATTEMPTS },
+                attempts_left: if is_compacted {
+                    0
+                } else {
+                    MAX_BACKFILL_ATTEMPTS
+                },
             });
         }
         drop(state);
@@ -240,7 +249,7 @@ impl Session<'_> {
         Ok(checkpoint)
     }
 
-    async fn resume(
+    async fn watch_from(
         &self,
         head: Head,
         first_checkpoint: Checkpoint,
@@ -265,7 +274,7 @@ impl Session<'_> {
             ended
         };
         self.record_stored_head(head);
-        tokio::join!(watching, self.store_all(&buffer)).0
+        tokio::join!(watching, self.store_due_segments(&buffer)).0
     }
 
     /// Adds the events of `watch` to `buffer` until the watch fails or the buffer stays full for
@@ -357,9 +366,9 @@ impl Session<'_> {
         buffer: &watch::Sender<SegmentBuffer>,
     ) -> Result<!, WatchEnd> {
         let mut auth_polled_at: Option<Instant> = None;
-        while self.is_configured() {
+        while self.has_current_options() {
             if auth_polled_at.is_none_or(|at| at.elapsed() >= AUTH_POLL_INTERVAL) {
-                let auth = auth_of(self.client.authentication().await?);
+                let auth = auth_from_status(self.client.authentication().await?);
                 self.recorder.state().auth = Some(auth);
                 auth_polled_at = Some(Instant::now());
             }
@@ -375,7 +384,7 @@ impl Session<'_> {
         Err(WatchEnd::Reconfigured)
     }
 
-    pub(super) fn is_configured(&self) -> bool {
+    pub(super) fn has_current_options(&self) -> bool {
         Arc::ptr_eq(&self.config, &self.recorder.repository.config())
             && self.config.options.continuous
     }
@@ -384,11 +393,11 @@ impl Session<'_> {
         self.recorder
             .repository
             .set_head(&self.config.url, &self.cluster_id, head);
-        self.recorder.stored_ms.send_replace(head.until_ms);
+        self.recorder.stored_until_ms.send_replace(head.until_ms);
     }
 }
 
-fn start_at(checkpoint: Checkpoint) -> Head {
+fn head_at(checkpoint: Checkpoint) -> Head {
     Head {
         revision: checkpoint.revision,
         until_ms: checkpoint.at_ms,

@@ -17,9 +17,9 @@ use crate::tests::stand_ins::Instance;
 const DAY_MS: u64 = 24 * 3600 * 1000;
 /// A segment in format 1, as hex. Revision 5 puts `k=v` with lease 7 (TTL 30 s) and has no exact
 /// time. Revision 6 deletes the key.
-const FROZEN: &str = "1f8b08000000000002031392e060158892485160d4e2e362cc16609560053219cb0cd885f838\
+const FORMAT_1_SEGMENT_HEX: &str = "1f8b08000000000002031392e060158892485160d4e2e362cc16609560053219cb0cd885f838\
     d804f2244e306ab1022524d81498348c3818a55838d805e400dd784ef536000000";
-const FROZEN_NAME: &str = "0000000000000000005-6-90-200-71.gz";
+const FORMAT_1_SEGMENT_NAME: &str = "0000000000000000005-6-90-200-71.gz";
 
 fn backups(state: &Path) -> Instance {
     samples::backups(state, samples::healthy_view())
@@ -27,7 +27,7 @@ fn backups(state: &Path) -> Instance {
 
 async fn history(backups: &Arc<BackupService>) -> Vec<KeyLine> {
     let (sender, mut lines) = mpsc::channel(100);
-    let filter = ReadFilter::of("", Some("k"), true);
+    let filter = ReadFilter::for_prefix_or_key("", Some("k"), true);
     backups
         .snapshots
         .history(&filter, 0, &Job::default(), sender)
@@ -44,7 +44,10 @@ async fn history(backups: &Arc<BackupService>) -> Vec<KeyLine> {
 #[tokio::test]
 async fn a_segment_of_format_1_is_read_unless_it_is_partial_or_damaged() {
     let state = tempfile::tempdir().unwrap();
-    let (first, segment_bytes) = (backups(state.path()), hex::decode(FROZEN).unwrap());
+    let (first, segment_bytes) = (
+        backups(state.path()),
+        hex::decode(FORMAT_1_SEGMENT_HEX).unwrap(),
+    );
     let directory = first
         .repository
         .store()
@@ -52,7 +55,9 @@ async fn a_segment_of_format_1_is_read_unless_it_is_partial_or_damaged() {
         .unwrap()
         .segment_directory()
         .unwrap();
-    let file = directory.join(first.env.cluster_id()).join(FROZEN_NAME);
+    let file = directory
+        .join(first.env.cluster_id())
+        .join(FORMAT_1_SEGMENT_NAME);
     fs::create_dir_all(file.parent().unwrap()).unwrap();
     fs::write(&file, &segment_bytes).unwrap();
     let change = |revision, version, at_ms, after_ms, value: Option<&str>| {
@@ -80,7 +85,10 @@ async fn a_segment_of_format_1_is_read_unless_it_is_partial_or_damaged() {
             panic!("a damaged segment counts");
         };
         let cost = "5 to 6, from 1970-01-01T00:00:00.090Z to 1970-01-01T00:00:00.200Z";
-        assert!(gap.contains(cost) && gap.contains(FROZEN_NAME), "{gap}");
+        assert!(
+            gap.contains(cost) && gap.contains(FORMAT_1_SEGMENT_NAME),
+            "{gap}"
+        );
         again
             .repository
             .list_segments(Duration::ZERO)
@@ -139,7 +147,7 @@ async fn the_retention_keeps_what_the_window_needs() {
     });
     backups
         .retention
-        .delete_old(Trigger::Request, &Job::default())
+        .delete_expired(Trigger::Request, &Job::default())
         .await;
     let left = store.list().await.unwrap();
     assert_eq!(

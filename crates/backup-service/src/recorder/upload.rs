@@ -6,24 +6,24 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::buffer::{PendingSegment, SegmentBuffer};
-use super::session::{CHECKPOINT_INTERVAL, RETRY_STORE_AFTER, Session};
+use super::session::{CHECKPOINT_INTERVAL, STORE_RETRY_INTERVAL, Session};
 use super::{Recorder, leases};
 use crate::error::BackupError;
 use crate::jobs::{Job, JobKind};
 
 impl Session<'_> {
     /// Stores each segment when it is due, until the watch has ended.
-    pub(super) async fn store_all(&self, buffer: &watch::Sender<SegmentBuffer>) {
+    pub(super) async fn store_due_segments(&self, buffer: &watch::Sender<SegmentBuffer>) {
         let mut changes = buffer.subscribe();
         changes.mark_changed();
         while changes.changed().await.is_ok() {
             let (head, has_ended, is_due) = {
                 let buffer = changes.borrow_and_update();
-                let is_due =
-                    buffer.is_due(self.recorder.env.now_ms()) || buffer.open.is_none();
+                let is_due = buffer.is_due(self.recorder.env.now_ms())
+                    || buffer.open_segment.is_none();
                 (buffer.head, buffer.has_ended, is_due)
             };
-            if !is_due && self.recorder.stored_ms.receiver_count() == 0 {
+            if !is_due && self.recorder.stored_until_ms.receiver_count() == 0 {
                 self.request_new_ttls(buffer).await;
                 continue;
             }
@@ -31,7 +31,7 @@ impl Session<'_> {
             buffer.send_modify(|buffer| sealed = buffer.seal());
             changes.mark_unchanged();
             if let Some(sealed) = sealed
-                && self.store(sealed, buffer).await.is_none()
+                && self.store_segment(sealed, buffer).await.is_none()
             {
                 // This segment was not stored, so stop here. Storing later segments would advance
                 // the recorded position past its changes.
@@ -50,7 +50,7 @@ impl Session<'_> {
     async fn request_new_ttls(&self, buffer: &watch::Sender<SegmentBuffer>) {
         let ttls = buffer
             .borrow()
-            .open
+            .open_segment
             .as_ref()
             .map(|open| leases::unknown_ttls(&open.leases));
         let mut ttls = ttls.unwrap_or_default();
@@ -60,7 +60,7 @@ impl Session<'_> {
         )
         .await;
         buffer.send_if_modified(|buffer| {
-            if let Some(open) = &mut buffer.open {
+            if let Some(open) = &mut buffer.open_segment {
                 open.leases.extend(ttls);
             }
             false
@@ -69,7 +69,7 @@ impl Session<'_> {
 
     /// Compresses and uploads a segment, retrying on errors. Returns `None` if the backup options
     /// change before the upload succeeds.
-    async fn store(
+    async fn store_segment(
         &self,
         mut sealed: PendingSegment,
         buffer: &watch::Sender<SegmentBuffer>,
@@ -84,7 +84,7 @@ impl Session<'_> {
         recorder.state().unknown_ttls = leases::unknown_ttls(&sealed.leases);
         let packed = self.retry(|| recorder.pack_segment(&sealed)).await?;
         drop(sealed);
-        buffer.send_if_modified(|buffer| std::mem::take(&mut buffer.is_packing));
+        buffer.send_if_modified(|buffer| std::mem::take(&mut buffer.is_compressing));
         self.retry(|| recorder.repository.put_segment(&self.cluster_id, &packed))
             .await
     }
@@ -110,10 +110,10 @@ impl Session<'_> {
             if previous.is_none() {
                 warn!(why, "cannot store a segment");
             }
-            if !self.is_configured() {
+            if !self.has_current_options() {
                 break;
             }
-            sleep(RETRY_STORE_AFTER).await;
+            sleep(STORE_RETRY_INTERVAL).await;
         }
         None
     }

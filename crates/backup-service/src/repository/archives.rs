@@ -46,7 +46,7 @@ impl Repository {
     /// A backup as the API shows it.
     pub(crate) fn describe(&self, manifest: Manifest, store: &Store) -> Backup {
         Backup {
-            pins: self.pins().of(&manifest),
+            pins: self.pins().for_backup(&manifest),
             ..to_api_backup(manifest, store, &self.catalog())
         }
     }
@@ -65,7 +65,7 @@ impl Repository {
     /// checksum is enough.
     pub(crate) fn is_snapshot_checked(&self, manifest: &Manifest) -> bool {
         manifest.is_verified()
-            || self.state().last_written.as_ref() == Some(&manifest.archive_sha256)
+            || self.state().last_written_sha256.as_ref() == Some(&manifest.archive_sha256)
     }
 
     /// Reads and checks an archive that has just been written. The snapshot's own checksum was
@@ -75,7 +75,7 @@ impl Repository {
         manifest: &Manifest,
         job: &Job,
     ) -> Result<(), BackupError> {
-        self.state().last_written = Some(manifest.archive_sha256.clone());
+        self.state().last_written_sha256 = Some(manifest.archive_sha256.clone());
         self.check(manifest, job).await.map(drop)
     }
 
@@ -86,7 +86,7 @@ impl Repository {
         manifest: &Manifest,
         job: &Job,
     ) -> Result<PageScan, BackupError> {
-        self.check_into(manifest, None, job).await
+        self.check_and_feed_parser(manifest, None, job).await
     }
 
     /// Checks an archive like [`Self::check`], and parses its keys during the same read.
@@ -101,11 +101,13 @@ impl Repository {
             ReadFilter::default(),
             self.env.disk.scratch.clone(),
         );
-        let scan = self.check_into(manifest, Some(parser), job).await?;
+        let scan = self
+            .check_and_feed_parser(manifest, Some(parser), job)
+            .await?;
         Ok((scan, job.wait_for(database).await))
     }
 
-    async fn check_into(
+    async fn check_and_feed_parser(
         &self,
         manifest: &Manifest,
         parser: Option<mpsc::Sender<Bytes>>,
@@ -130,7 +132,7 @@ impl Repository {
 
     /// Streams a backup's archive, starting at the byte offset `offset`. If the read finds the
     /// archive damaged, the backup is marked as damaged.
-    pub(crate) async fn read(
+    pub(crate) async fn read_archive(
         self: &Arc<Self>,
         manifest: &Manifest,
         offset: u64,
@@ -170,7 +172,7 @@ impl Repository {
         self: &Arc<Self>,
         manifest: &Manifest,
     ) -> Result<KeyCounts, KeyspaceError> {
-        let mut chunks = self.read(manifest, 0).await?;
+        let mut chunks = self.read_archive(manifest, 0).await?;
         let (parser, database) = spawn_parser(
             manifest.id.clone(),
             true,
@@ -209,7 +211,7 @@ impl Repository {
             What::BackupVerified { id: id.clone() }
         };
         self.env.announce(what, error.clone());
-        self.state().not_verified = error
+        self.state().verification_failure = error
             .as_ref()
             .map(|error| (id.clone(), format!("cannot be restored: {error}")));
         let result = manifest::Verified {
@@ -227,7 +229,7 @@ impl Repository {
     /// Records a verification that has ended without a result.
     pub(crate) fn record_inconclusive_verification(&self, id: &str, why: &str) {
         warn!(id, why, "the backup was not verified");
-        self.state().not_verified =
+        self.state().verification_failure =
             Some((id.to_owned(), format!("was not verified: {why}")));
     }
 
@@ -238,11 +240,11 @@ impl Repository {
         id: &str,
     ) -> Result<Backup, BackupError> {
         let store = self.store().await?;
-        let mut accepted = self.find_full(&store, id).await?;
+        let mut accepted = self.find_full_backup(&store, id).await?;
         if let Some(doubt) = accepted.doubt.take() {
             let suspect_backups: Vec<_> = self
                 .catalog()
-                .doubted_against(&doubt.better)
+                .suspect_backups_compared_to(&doubt.better)
                 .cloned()
                 .collect();
             for manifest in suspect_backups {
@@ -254,7 +256,7 @@ impl Repository {
                 warn!(%error, "cannot remove a pin, which ends within two days");
             }
         }
-        Ok(self.describe(self.find_full(&store, &accepted.id).await?, &store))
+        Ok(self.describe(self.find_full_backup(&store, &accepted.id).await?, &store))
     }
 
     /// Reads every file of a recovery point, and returns a lower bound for the position of its last
@@ -267,10 +269,10 @@ impl Repository {
         let store = self.store().await?;
         let (mut term, mut index) = (0, 0);
         let mut batches =
-            pin!(self.batches(&store, &point.base.cluster_id, point.segments));
+            pin!(self.read_batches(&store, &point.base.cluster_id, point.segments));
         while let Some((_, batch)) = batches.next().await {
             let batch = batch?;
-            job.progress();
+            job.report_progress();
             term = batch.raft_term.max(term);
             index = batch.raft_index.max(index);
         }
@@ -315,7 +317,7 @@ async fn unpack(
     let (mut chunks, mut unpacker) =
         (store.read(manifest, 0).await?, Unpacker::default());
     while let Some(chunk) = chunks.try_next().await? {
-        job.progress();
+        job.report_progress();
         file.write_all(&unpacker.unpack(&chunk)?)?;
     }
     Ok(file.write_all(&unpacker.finish()?)?)
@@ -358,7 +360,7 @@ async fn check(
     });
     loop {
         let chunk = chunks.try_next().await.map_err(to_backup_error)?;
-        job.progress();
+        job.report_progress();
         let data = match &chunk {
             Some(chunk) => unpacker.unpack(chunk),
             None => unpacker.finish(),

@@ -105,8 +105,8 @@ impl Repository {
             .map(|id| backup_id::split(id).0.to_owned());
         InUse {
             are_all_in_use: view.restore.is_checking,
-            restored: holds.chain(source).collect(),
-            verified: state.verification.running.clone(),
+            being_restored: holds.chain(source).collect(),
+            being_verified: state.verification.being_verified.clone(),
         }
     }
 
@@ -126,17 +126,17 @@ impl Repository {
                 credentials::read(self.env.host.secrets(), new.credentials.as_deref())
                     .await
         {
-            keys = Store::open(&new.url, settings, &self.env.service)
+            keys = Store::open(&new.url, settings, &self.env.service_name)
                 .ok()
                 .map(|store| store.key_ids());
         }
         let catalog = self.catalog();
-        let changed = catalog.with(|listing, service, policy| {
+        let changed = catalog.with_change(|listing, service, policy| {
             if new.url != old.url {
                 listing.change_store(&old.url, &new.url);
             }
             if let Some(keys) = keys {
-                service.keys = keys;
+                service.encryption_key_ids = keys;
             }
             if let Some(version) = version {
                 service.etcd_version = version.to_string();
@@ -152,7 +152,7 @@ impl Repository {
             old_retention
                 .decide(catalog, Trigger::Request)
                 .applied_to(catalog)
-                .lost_in(&changed)
+                .coverage_lost_in(&changed)
         };
         let cost = self.query(cost).await.ok()??;
         Some(format!(
@@ -187,7 +187,7 @@ impl Repository {
                 .insert(manifest.id.clone());
         }
         if !manifest.is_in_sandbox() {
-            self.state().expected.begin_deletion(&manifest.id);
+            self.state().expected_backups.begin_deletion(&manifest.id);
             let mut pins = Vec::new();
             for file in self.state().inventory.listing().pins.iter() {
                 if file.pin.backup == manifest.id {
@@ -230,7 +230,7 @@ impl Repository {
         });
         let deletions = stream::iter(segments).map(|segment| async move {
             store.delete_segment(timeline, &segment).await?;
-            job.progress();
+            job.report_progress();
             Ok(())
         });
         deletions

@@ -78,7 +78,7 @@ impl Repository {
         let newest = match listed_entry {
             Some(entry) => entry.manifest,
             // The backup was deleted meanwhile, and the write would recreate its manifest.
-            None if store.read_again(&manifest).await?.is_none() => return Ok(()),
+            None if store.reload_manifest(&manifest).await?.is_none() => return Ok(()),
             None => self.state().inventory.with_unwritten_edits(manifest),
         };
         Ok(store.update(&newest).await?)

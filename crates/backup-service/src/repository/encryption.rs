@@ -14,7 +14,7 @@ pub(super) fn lacks_key(store: &Store, settings: &[(String, String)]) -> bool {
     store.key_ids().is_empty() && !allows_unencrypted(settings)
 }
 
-pub(super) fn missing_key() -> String {
+pub(super) fn missing_key_message() -> String {
     format!(
         "AGE_SECRET_KEY is missing, and backups were encrypted so far. Put it back, or switch the encryption off with \
          the line {ALLOW_UNENCRYPTED}=true"
@@ -29,7 +29,7 @@ impl Repository {
     /// the scheduler's state.
     pub(crate) async fn store_for_data(&self) -> Result<Store, BackupError> {
         let settings = self.settings().await?;
-        let store = self.store_with(settings.clone()).await?;
+        let store = self.open_store_with(settings.clone()).await?;
         if !lacks_key(&store, &settings) {
             return Ok(store);
         }
@@ -48,7 +48,7 @@ impl Repository {
         if has_encrypted {
             return Err(BackupError::Settings {
                 from: self.source_of_settings(),
-                why: missing_key(),
+                why: missing_key_message(),
             });
         }
         Ok(store)

@@ -19,7 +19,7 @@ use tracing::{info, warn};
 
 use super::Repository;
 use super::sandbox_copy::{
-    FailedFiles, MAX_FAILED_TRANSFER_TIME, SandboxCopy, copy_failure,
+    FailedFiles, MAX_FAILED_TRANSFER_TIME, SandboxCopy, copy_failure_message,
 };
 
 use crate::error::{BackupError, catch_panic};
@@ -34,7 +34,7 @@ const RETRY_BACKOFF: Backoff = Backoff::from_secs(2, 60);
 /// request waits for the segments to be fetched. Clients time out after 30 s.
 const CLIENT_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) fn is_stored(catalog: &Catalog, id: &str) -> bool {
+pub(super) fn is_in_current_store(catalog: &Catalog, id: &str) -> bool {
     catalog.get(id).is_some_and(|entry| {
         entry.location == Location::Current && !entry.manifest.is_archive_incomplete
     })
@@ -53,7 +53,7 @@ impl Repository {
     /// Never returns.
     pub(crate) async fn fetch_sandboxes(self: Arc<Self>) {
         let mut rounds = 0;
-        while !self.sandboxes().sources.is_empty() {
+        while !self.sandboxes().fetches.is_empty() {
             sleep(RETRY_BACKOFF.delay(rounds)).await;
             self.env.wait_for_lock().await;
             self.fetch_once().await;
@@ -79,7 +79,7 @@ impl Repository {
                 .flatten();
             self.end_fetch(sandbox, result);
         }
-        self.give_up_sandboxes();
+        self.abandon_unfetchable_sandboxes();
         // A failed listing is already reported as a warning.
         let _ = self.list().await;
         self.env.persist().await;
@@ -106,21 +106,23 @@ impl Repository {
             else {
                 return;
             };
-            let missing = Sandboxes::missing(&store, |id| is_stored(&catalog, id));
+            let missing = Sandboxes::unfetched_complete(&store, |id| {
+                is_in_current_store(&catalog, id)
+            });
             let (failure, absent_at_ms) = match failure {
-                Some(failure) => (copy_failure(host, &failure), None),
+                Some(failure) => (copy_failure_message(host, &failure), None),
                 None if !missing.is_empty() => (
                     format!("Agent {host} lists that sandbox without them"),
                     Some(catalog.now_ms()),
                 ),
                 None => {
                     info!(agent = host, "fetched the backups of an earlier sandbox");
-                    sandboxes.sources.retain(|source| source.store.url() != url);
+                    sandboxes.fetches.retain(|source| source.store.url() != url);
                     return;
                 }
             };
             if let Some(source) = sandboxes.get_mut(&url) {
-                source.fail(failure, absent_at_ms);
+                source.record_failure(failure, absent_at_ms);
             }
         });
     }
@@ -142,7 +144,7 @@ impl Repository {
             }
             Err(error) => {
                 let failure = format!("Agent {} {error}", sandbox.host);
-                sandboxes.fail_to_open(
+                sandboxes.record_open_failure(
                     &url,
                     failure,
                     error == SandboxError::Gone,
@@ -168,7 +170,7 @@ impl Repository {
                 &sandbox.url(),
                 files.clone(),
                 settings.clone(),
-                &self.env.service,
+                &self.env.service_name,
             )
         };
         let mut failed = FailedFiles::default();
@@ -186,7 +188,7 @@ impl Repository {
         };
         // Copying unencrypted files from one sandbox to the next exposes them no further. Any other
         // store accepts them only if it would accept a new unencrypted backup.
-        let plaintext_refusal = if self.config().is_own_disk {
+        let plaintext_refusal = if self.config().is_default_store {
             None
         } else {
             match self.store_for_data().await {
@@ -198,37 +200,37 @@ impl Repository {
             }
         };
         let mut copy = SandboxCopy {
-            from: open(&files)?,
-            to: self.store().await?,
+            source_store: open(&files)?,
+            destination_store: self.store().await?,
             repository: self,
             sandbox,
             job,
             plaintext_refusal,
-            failed,
-            time_lost: Duration::ZERO,
+            failed_files: failed,
+            failed_transfer_time: Duration::ZERO,
         };
-        copy.users().await;
-        copy.backups(listed).await;
+        copy.copy_users().await;
+        copy.copy_backups(listed).await;
         // Segments are copied last, because retention would delete segments whose full backup has
         // not been copied yet.
-        copy.segments().await?;
-        Ok(copy.failed)
+        copy.copy_segments().await?;
+        Ok(copy.failed_files)
     }
 
-    fn give_up_sandboxes(&self) {
+    fn abandon_unfetchable_sandboxes(&self) {
         let catalog = self.catalog();
         let mut abandoned = Vec::new();
         self.change_sandboxes(|sandboxes| {
             abandoned.extend(
                 sandboxes
-                    .sources
+                    .fetches
                     .extract_if(.., |source| source.should_give_up(catalog.now_ms())),
             );
         });
         for source in abandoned {
             let ids = self
                 .sandboxes()
-                .lost_with(&source.store, |id| is_stored(&catalog, id));
+                .lost_backups(&source.store, |id| is_in_current_store(&catalog, id));
             self.announce_loss(ids, &source.failure.unwrap_or_default());
         }
     }
@@ -248,14 +250,14 @@ impl Repository {
         mut store: Store,
         settings: &[(String, String)],
     ) -> Store {
-        for source in &self.sandboxes().sources {
+        for source in &self.sandboxes().fetches {
             let url = source.store.url();
             let opened = match &source.files {
                 Some(files) => Store::open_sandbox(
                     &url,
                     files.clone(),
                     settings.to_vec(),
-                    &self.env.service,
+                    &self.env.service_name,
                 ),
                 None => Err(StoreError::Store(
                     source
@@ -303,15 +305,17 @@ impl Repository {
     /// Moves the backup `id` to the front of the fetch from earlier sandboxes, and waits until it
     /// has been copied. For a recovery point or `latest`, waits for all files. If the copy fails,
     /// the backup is read directly from the Mesos agent, provided that the agent still lists it.
-    pub(crate) async fn fetch_first(&self, id: &str) {
+    pub(crate) async fn fetch_with_priority(&self, id: &str) {
         if !self.is_fetching() {
             return;
         }
         let mut changes = self.env.subscribe();
         self.change_sandboxes(|sandboxes| {
-            sandboxes.wanted.insert(backup_id::split(id).0.to_owned());
+            sandboxes
+                .priority_backups
+                .insert(backup_id::split(id).0.to_owned());
         });
-        while self.is_fetching() && !is_stored(&self.catalog(), id) {
+        while self.is_fetching() && !is_in_current_store(&self.catalog(), id) {
             let _ = changes.changed().await;
         }
     }
@@ -342,12 +346,13 @@ impl Repository {
     }
 
     pub(crate) fn sandbox_warning(&self, catalog: &Catalog) -> Option<Warning> {
-        self.sandboxes().warning(|id| is_stored(catalog, id))
+        self.sandboxes()
+            .warning(|id| is_in_current_store(catalog, id))
     }
 
     /// Adds the warning about unfetched sandboxes to a "no such backup" error, since the backup may
     /// be in one of them. Other errors are returned unchanged.
-    pub(crate) fn explain_unknown(&self, error: BackupError) -> BackupError {
+    pub(crate) fn explain_unknown_backup(&self, error: BackupError) -> BackupError {
         match (&error, self.sandbox_warning(&self.catalog())) {
             (BackupError::Unknown(id), Some(warning)) => BackupError::NotCovered(
                 format!("the store has no backup {id}. {warning}"),

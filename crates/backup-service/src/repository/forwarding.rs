@@ -21,15 +21,17 @@ impl MovedStore {
     /// Reads the forwarding note that belongs to the newest regular backup in `backups`, if there
     /// is such a note.
     pub async fn read(store: &Store, backups: &[Manifest]) -> Option<Self> {
-        let last = newest(backups.iter())?;
+        let last = newest_regular_backup(backups.iter())?;
         Some(MovedStore {
-            to: store.forwarding(last).await?,
+            new_store_url: store.read_forwarding_url(last).await?,
             cluster_id: last.cluster_id.clone(),
         })
     }
 }
 
-fn newest<'a>(backups: impl Iterator<Item = &'a Manifest>) -> Option<&'a Manifest> {
+fn newest_regular_backup<'a>(
+    backups: impl Iterator<Item = &'a Manifest>,
+) -> Option<&'a Manifest> {
     backups
         .filter(|backup| BackupKind::of(backup) == BackupKind::Regular)
         .max_by_key(|backup| backup.begun_at_ms)
@@ -38,20 +40,20 @@ fn newest<'a>(backups: impl Iterator<Item = &'a Manifest>) -> Option<&'a Manifes
 impl Repository {
     /// Writes a forwarding note to the current store that points to the store in `next`. Call this
     /// before `next` takes effect, because the new credentials may not work for the current store.
-    pub(crate) async fn forward_to(&self, next: &BackupOptions) {
+    pub(crate) async fn write_forwarding_note_for(&self, next: &BackupOptions) {
         let to = store_url(next, self.env.disk.state_dir());
-        self.forward(&self.config().url, &to).await;
+        self.write_forwarding_note(&self.config().url, &to).await;
     }
 
     /// Writes a forwarding note to each earlier store that has not received one from this
     /// scheduler. This covers a change of store that came with a restart, or that happened while
     /// the former store was down.
-    pub(crate) async fn forward_earlier_stores(&self) {
+    pub(crate) async fn write_missing_forwarding_notes(&self) {
         let current = self.config().url.clone();
         let earlier = self.stores().earlier(&current);
         for url in earlier {
-            if !self.state().forwarded.contains(&url) {
-                self.forward(&url, &current).await;
+            if !self.state().forwarded_stores.contains(&url) {
+                self.write_forwarding_note(&url, &current).await;
             }
         }
     }
@@ -59,7 +61,7 @@ impl Repository {
     /// Writes a note to the store `former_url` that newer backups are in the store `next_url`. A store without
     /// any backup of this installation gets no note, because a recovery drill must only read the
     /// production store.
-    async fn forward(&self, former_url: &str, next_url: &str) {
+    async fn write_forwarding_note(&self, former_url: &str, next_url: &str) {
         let newest_backup = {
             let (state, current) = (self.state(), self.config());
             let backups = state
@@ -68,7 +70,7 @@ impl Repository {
                 .backups
                 .iter()
                 .map(|entry| &entry.manifest);
-            newest(backups.filter(|backup| {
+            newest_regular_backup(backups.filter(|backup| {
                 backup.earlier_store.as_ref().unwrap_or(&current.url) == former_url
                     && state
                         .history
@@ -93,9 +95,9 @@ impl Repository {
             )
         };
         if let Ok(Ok(())) = timeout(FINAL_WRITE_TIMEOUT, write).await {
-            self.state().forwarded.insert(former_url.to_owned());
+            self.state().forwarded_stores.insert(former_url.to_owned());
         } else {
-            self.state().forwarded.remove(former_url);
+            self.state().forwarded_stores.remove(former_url);
             warn!(
                 store = hide_url_passwords(former_url),
                 "cannot note in the former backup store where the backups went"
@@ -106,7 +108,7 @@ impl Repository {
     /// Looks for a forwarding note in `store`, and records it in the state. Only backups from
     /// before this installation are considered, because the installation knows where its own
     /// backups are.
-    pub(super) async fn read_forwarding(&self, store: &Store, listed: &[Manifest]) {
+    pub(super) async fn read_forwarding_note(&self, store: &Store, listed: &[Manifest]) {
         let history = self.state().history.clone();
         let began_ms = history.first().map_or(u64::MAX, |first| first.started_ms);
         let own_cluster = self.env.cluster_id();
@@ -116,14 +118,14 @@ impl Repository {
             .cloned()
             .collect();
         let moved = MovedStore::read(store, &earlier).await.filter(|moved| {
-            moved.cluster_id != own_cluster && !self.stores().has(&moved.to)
+            moved.cluster_id != own_cluster && !self.stores().has(&moved.new_store_url)
         });
-        self.state().moved = moved;
+        self.state().moved_store = moved;
     }
 
     /// Returns the store to which an earlier installation has moved its backups, if the last
     /// listing found a forwarding note.
-    pub(crate) fn moved(&self) -> Option<MovedStore> {
-        self.state().moved.clone()
+    pub(crate) fn moved_store(&self) -> Option<MovedStore> {
+        self.state().moved_store.clone()
     }
 }

@@ -103,31 +103,32 @@ impl Repository {
                 None => Ok(()),
             };
         }
-        self.with_current_options(|| self.list_backups()).await
+        self.with_current_options(|| self.run_backup_listing())
+            .await
     }
 
-    async fn list_backups(&self) -> Result<(), BackupError> {
+    async fn run_backup_listing(&self) -> Result<(), BackupError> {
         let began_at = Instant::now();
         let began_at_ms = self.env.host.monotonic_ms();
         let began = self.apply(Input::ListingBegan(Scope::Backups));
         let listing = catch_panic(async {
             let store = self.store().await?;
             let listed = store.list_with_problems().await?;
-            self.read_forwarding(&store, &listed.manifests).await;
+            self.read_forwarding_note(&store, &listed.manifests).await;
             Ok(listed)
         });
         let listed = self
             .env
             .jobs
             .run(JobKind::Listing, &Job::default(), |job| {
-                self.track_answers(job, listing)
+                self.track_responses(job, listing)
             })
             .await
             .flatten();
         self.save_manifest_cache();
         let result = match listed {
             Ok(listed) => {
-                self.add_listed(began, listed);
+                self.apply_backup_listing(began, listed);
                 Ok(())
             }
             Err(error) => {
@@ -155,7 +156,7 @@ impl Repository {
         }
     }
 
-    fn add_listed(&self, began: Sequence, listed: StoreListing) {
+    fn apply_backup_listing(&self, began: Sequence, listed: StoreListing) {
         let result = ListingResult::Backups {
             manifests: listed.manifests,
             pins: listed.pins,
@@ -178,7 +179,7 @@ impl Repository {
             &state.inventory.listing().backups,
         );
         if is_current && catalog.listing().has_backups_listed {
-            state.expected.compare(&catalog);
+            state.expected_backups.compare(&catalog);
         }
     }
 
@@ -214,7 +215,7 @@ impl Repository {
 
     /// Awaits `listing`, and counts each response of the store as progress of `job`. A listing may
     /// have to read thousands of manifests, and must not be abandoned as stuck meanwhile.
-    async fn track_answers<F: Future>(&self, job: Job, listing: F) -> F::Output {
+    async fn track_responses<F: Future>(&self, job: Job, listing: F) -> F::Output {
         let mut listing = Box::pin(listing);
         loop {
             let responses_before = self.manifests.progress_count();
@@ -222,7 +223,7 @@ impl Repository {
                 return output;
             }
             if self.manifests.progress_count() != responses_before {
-                job.progress();
+                job.report_progress();
             }
         }
     }

@@ -15,7 +15,7 @@ use tracing::warn;
 use super::{LockKey, Repository};
 use crate::error::{BackupError, catch_panic};
 use crate::jobs::{Job, JobKind};
-use crate::pins::{self, HeldPins, PinFacts, Pins};
+use crate::pins::{self, HeldPins, PinInputs, Pins};
 use crate::state::inventory::{Edit, Input};
 use parking_lot::MappedMutexGuard;
 
@@ -28,10 +28,10 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The time limit for one round of writing, or of removing, pin files. An adoption may pin
 /// thousands of backups, and operators' pin commands have to wait until the round ends.
-const TIME_PER_ROUND: Duration = Duration::from_secs(3);
+const ROUND_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy)]
-enum Change {
+enum PinFileChange {
     Write,
     Remove,
 }
@@ -50,9 +50,9 @@ impl Repository {
         )
     }
 
-    fn pin_facts(&self) -> PinFacts {
+    fn pin_inputs(&self) -> PinInputs {
         let view = self.env.view();
-        PinFacts {
+        PinInputs {
             volume_backups: view.volume_backups.clone(),
             adopted_at_ms: view.adopted_at_ms,
         }
@@ -70,7 +70,7 @@ impl Repository {
                 self.catalog_inputs(&state, &self.env.view());
             catalog = Catalog::new(listing, service, policy, self.env.now_ms());
         }
-        state.held_pins.update(&catalog, &self.pin_facts());
+        state.held_pins.update(&catalog, &self.pin_inputs());
         catalog
     }
 
@@ -123,16 +123,18 @@ impl Repository {
         let file_of = |pin: &BackupPin| PinFile::new(pin.clone(), installation.clone());
         let unwritten = self.held_pins().unwritten().map(file_of).collect();
         let written = self
-            .change_pin_files(unwritten, Change::Write, TIME_PER_ROUND, &job)
+            .change_pin_files(unwritten, PinFileChange::Write, ROUND_TIMEOUT, &job)
             .await;
 
         let catalog = self.catalog();
-        let mut obsolete = self.held_pins().obsolete_files(&catalog, &self.pin_facts());
+        let mut obsolete = self
+            .held_pins()
+            .obsolete_files(&catalog, &self.pin_inputs());
         if self.is_fetching() {
             obsolete.clear();
         }
         let removed = self
-            .change_pin_files(obsolete, Change::Remove, TIME_PER_ROUND, &job)
+            .change_pin_files(obsolete, PinFileChange::Remove, ROUND_TIMEOUT, &job)
             .await;
         written.and(removed)
     }
@@ -143,7 +145,7 @@ impl Repository {
     async fn change_pin_files(
         &self,
         files: Vec<PinFile>,
-        change: Change,
+        change: PinFileChange,
         time_limit: Duration,
         job: &Job,
     ) -> Result<(), BackupError> {
@@ -168,7 +170,8 @@ impl Repository {
             };
             // A pin file cannot be written to an earlier sandbox, so it has to wait until the
             // backup has been fetched.
-            let is_waiting = backup.is_in_sandbox() && matches!(change, Change::Write);
+            let is_waiting =
+                backup.is_in_sandbox() && matches!(change, PinFileChange::Write);
             if is_waiting || failed_stores.contains(&backup.earlier_store) {
                 continue;
             }
@@ -180,7 +183,7 @@ impl Repository {
                 failed_stores.insert(&backup.earlier_store);
                 result = Err(error);
             }
-            job.progress();
+            job.report_progress();
         }
         result
     }
@@ -190,14 +193,14 @@ impl Repository {
         store: &Store,
         backup: &Manifest,
         file: PinFile,
-        change: Change,
+        change: PinFileChange,
     ) -> Result<(), BackupError> {
         let _guard = self
             .locks
             .lock(LockKey::ChangeBackup(backup.id.clone()))
             .await;
         let edit = match change {
-            Change::Write => {
+            PinFileChange::Write => {
                 // The backup may have been deleted, together with its pins, while this call waited
                 // for the lock.
                 if !self.held_pins().is_unwritten(&file.pin) {
@@ -206,7 +209,7 @@ impl Repository {
                 store.put_pin(backup, &file).await?;
                 Edit::Pinned(file)
             }
-            Change::Remove => {
+            PinFileChange::Remove => {
                 store.delete_pin(backup, &file).await?;
                 Edit::Unpinned(file)
             }
@@ -223,10 +226,10 @@ impl Repository {
         let _guard = self.locks.lock(LockKey::ChangePinFiles).await;
         self.held_pins().remove(&should_remove);
         let catalog = self.catalog();
-        let files = pins::own_files(&catalog).filter(|file| should_remove(&file.pin));
+        let files = pins::own_pin_files(&catalog).filter(|file| should_remove(&file.pin));
         self.change_pin_files(
             files.cloned().collect(),
-            Change::Remove,
+            PinFileChange::Remove,
             Duration::MAX,
             &Job::default(),
         )
@@ -240,7 +243,7 @@ impl Repository {
         id: &str,
         duration: Option<Duration>,
     ) -> Result<Backup, BackupError> {
-        let (store, manifest) = self.find_listed(id).await?;
+        let (store, manifest) = self.list_and_find(id).await?;
         let ends_at_ms = duration.map(|duration| {
             self.env
                 .now_ms()
@@ -279,8 +282,8 @@ impl Repository {
     /// Implements `backup unpin`. Pins that a retained volume or the warning about lost keys
     /// requires are kept, because they would be recreated at once.
     pub(crate) async fn unpin(self: &Arc<Self>, id: &str) -> Result<Backup, BackupError> {
-        let (store, manifest) = self.find_listed(id).await?;
-        let needed = pins::required_pins(&self.catalog(), &self.pin_facts());
+        let (store, manifest) = self.list_and_find(id).await?;
+        let needed = pins::required_pins(&self.catalog(), &self.pin_inputs());
         self.remove_pins(|pin| pin.backup == manifest.id && !needed.contains(pin))
             .await?;
         self.env.persist().await;
@@ -289,13 +292,13 @@ impl Repository {
 
     /// Lists the store, so that the pins are current, and returns the store with the manifest of
     /// the full backup `id`.
-    pub(crate) async fn find_listed(
+    pub(crate) async fn list_and_find(
         self: &Arc<Self>,
         id: &str,
     ) -> Result<(Store, Manifest), BackupError> {
         let store = self.store().await?;
         self.list_for_client().await?;
-        let manifest = self.find_full(&store, id).await?;
+        let manifest = self.find_full_backup(&store, id).await?;
         Ok((store, manifest))
     }
 

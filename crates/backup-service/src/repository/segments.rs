@@ -46,7 +46,7 @@ impl Repository {
         if let Some(directory) = store.segment_directory() {
             self.env
                 .disk
-                .check_store_space(&directory, packed.segment.bytes)
+                .check_space_off_thread(&directory, packed.segment.bytes)
                 .await?;
         }
         store.put_segment(cluster_id, packed).await?;
@@ -60,7 +60,7 @@ impl Repository {
 
     /// Reads and decodes `segments` in order. A damaged segment is marked, so that the next attempt
     /// can avoid it or report it.
-    pub(crate) fn batches<'a>(
+    pub(crate) fn read_batches<'a>(
         &'a self,
         store: &'a Store,
         cluster_id: &'a str,
@@ -112,17 +112,17 @@ impl Repository {
                 .filter(|segment| segment.is_damaged)
                 .copied()
                 .collect();
-            self.batches(&store, cluster_id, damaged).count().await;
+            self.read_batches(&store, cluster_id, damaged).count().await;
         }
     }
 
-    pub(crate) async fn batch(
+    pub(crate) async fn read_batch(
         &self,
         store: &Store,
         cluster_id: &str,
         segment: Segment,
     ) -> Result<Batch, BackupError> {
-        let read = pin!(self.batches(store, cluster_id, vec![segment]))
+        let read = pin!(self.read_batches(store, cluster_id, vec![segment]))
             .next()
             .await;
         read.map_or(Err(BackupError::Crashed), |(_, batch)| batch)

@@ -72,7 +72,7 @@ async fn a_backup_that_ends_during_a_look_is_listed() {
         .backup;
     let listing_lock = backups.repository.locks.lock(LockKey::ListBackups).await;
     let finish_backup = async {
-        backups.full.forget(&running_backup.id);
+        backups.full.clear_attempt(&running_backup.id);
         drop(listing_lock);
     };
     let (list, ()) = tokio::join!(biased; backups.backup_list(), finish_backup);
@@ -133,7 +133,7 @@ async fn an_earlier_listing_does_not_undo_a_verification() {
             repository.record_verification_result(stale[0].clone(), error.clone());
         during_listing(repository, stale, verification).await;
         assert_eq!(
-            repository.catalog().last_verification(),
+            repository.catalog().did_last_verification_pass(),
             Some(error.is_none())
         );
     }

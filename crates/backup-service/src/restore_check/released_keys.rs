@@ -14,7 +14,7 @@ use etcd_keys::{Database, text};
 use tokio::sync::mpsc;
 
 use super::restored_users::serves_after_election;
-use crate::cluster::{Member, RequestLimits};
+use crate::cluster::{Member, RequestTimeouts};
 use crate::environment::Environment;
 use crate::error::{BackupError, KeyspaceError};
 use crate::jobs::Job;
@@ -24,10 +24,10 @@ use crate::keyspace::spawn_thread;
 /// more.
 const MAX_LISTED_KEYS: usize = 10;
 
-/// The most keys in one comparison request. Together with `BATCH_BYTES`, this keeps the request
+/// The most keys in one comparison request. Together with `MAX_BATCH_BYTES`, this keeps the request
 /// within the lowest allowed `etcd.max_txn_ops` and `etcd.max_request_bytes`.
-const BATCH_KEYS: usize = 100;
-const BATCH_BYTES: usize = 256 << 10;
+const MAX_BATCH_KEYS: usize = 100;
+const MAX_BATCH_BYTES: usize = 256 << 10;
 
 /// A key and the ID of its lease.
 type LeasedKey = (Vec<u8>, i64);
@@ -81,7 +81,7 @@ pub(super) async fn validate(
         .await
         .map_err(|error| BackupError::LeasesUnknown(error.to_string()))?;
     if !released.is_empty() {
-        return Err(BackupError::ReleasedKeys(Some(describe(&released))));
+        return Err(BackupError::ReleasedKeys(Some(format_key_list(&released))));
     }
     job.wait_for(listing)
         .await
@@ -93,13 +93,13 @@ pub(super) async fn validate(
 async fn live_leases(
     env: &Environment,
 ) -> Result<(Box<dyn Member>, BTreeSet<i64>), String> {
-    let members = env.view().members.reachable.clone();
+    let members = env.view().members.healthy_endpoints.clone();
     let mut why = "the scheduler reaches no healthy member".to_owned();
     for member in members {
         let listed = async {
             let member = env
                 .cluster
-                .connect(&member.url, RequestLimits::Short)
+                .connect(&member.url, RequestTimeouts::Short)
                 .await?;
             member.linearizable_read().await?;
             let leases = member.lease_ids().await?;
@@ -122,14 +122,15 @@ fn send_batches(
 ) -> io::Result<()> {
     let send = |batch| sender.blocking_send(batch).map_err(io::Error::other);
     let (mut batch, mut bytes) = (Vec::new(), 0);
-    backup.keys(0, &mut |name, key| {
+    backup.for_each_key(0, &mut |name, key| {
         let Some(version) = key
             .current
             .filter(|version| leases.contains(&version.lease))
         else {
             return Ok(());
         };
-        let is_full = batch.len() == BATCH_KEYS || bytes + name.len() > BATCH_BYTES;
+        let is_full =
+            batch.len() == MAX_BATCH_KEYS || bytes + name.len() > MAX_BATCH_BYTES;
         if is_full && !batch.is_empty() {
             send(std::mem::take(&mut batch))?;
             bytes = 0;
@@ -171,7 +172,7 @@ async fn find_released(
     Ok(released)
 }
 
-fn describe(released: &[String]) -> String {
+fn format_key_list(released: &[String]) -> String {
     if released.len() > MAX_LISTED_KEYS {
         format!("{}, and more", released[..MAX_LISTED_KEYS].join(", "))
     } else {

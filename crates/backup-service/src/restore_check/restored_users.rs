@@ -19,7 +19,7 @@ use etcd_keys::ReadFilter;
 use etcd_keys::auth::AuthData;
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::{ClusterView, RequestLimits};
+use crate::cluster::{ClusterView, RequestTimeouts};
 use crate::environment::Environment;
 use crate::error::BackupError;
 use crate::jobs::Job;
@@ -42,7 +42,7 @@ pub(crate) struct RestoredUsers {
 
 /// Returns a key filter that matches nothing, for reading only the users of a snapshot. It asks for
 /// the empty key, which etcd does not allow.
-fn no_keys() -> ReadFilter {
+fn users_only_filter() -> ReadFilter {
     ReadFilter {
         is_exact: true,
         ..ReadFilter::default()
@@ -82,13 +82,13 @@ impl RestoredUsers {
 
     /// Returns the names of all etcd users except `root`, each with whether the user has any
     /// permission. Returns `None` if no healthy member can be queried.
-    async fn other_users(&self) -> Option<Vec<(String, bool)>> {
+    async fn non_root_users(&self) -> Option<Vec<(String, bool)>> {
         let view = self.env.view();
-        let url = &view.members.reachable.first()?.url;
+        let url = &view.members.healthy_endpoints.first()?.url;
         let member = self
             .env
             .cluster
-            .connect(url, RequestLimits::Short)
+            .connect(url, RequestTimeouts::Short)
             .await
             .ok()?;
         member.users().await.ok()
@@ -97,7 +97,12 @@ impl RestoredUsers {
     /// Reads the cluster's users and roles from a snapshot, including every change that was
     /// acknowledged before the call.
     pub(crate) async fn read_current(&self, job: &Job) -> Result<AuthData, BackupError> {
-        match self.snapshots.keys.read_current_keys(&no_keys(), job).await {
+        match self
+            .snapshots
+            .keys
+            .read_current_keys(&users_only_filter(), job)
+            .await
+        {
             Ok((database, _)) => Ok(database.auth),
             Err(why) => Err(BackupError::UsersUnknown("the cluster", why.to_string())),
         }
@@ -114,12 +119,15 @@ impl RestoredUsers {
         job: &Job,
     ) -> Result<Vec<String>, BackupError> {
         let is_compared = choice.is_none()
-            && !self.is_recovery(manifest)
+            && !self.is_undo_or_migration(manifest)
             && self.serves_with_authentication().await;
-        if !is_compared && !has_authentication && !self.wants_authentication() {
+        if !is_compared && !has_authentication && !self.is_auth_configured() {
             return Ok(Vec::new());
         }
-        let backup = self.snapshots.keys_of(&manifest.id, &no_keys(), job).await;
+        let backup = self
+            .snapshots
+            .read_backup_keys(&manifest.id, &users_only_filter(), job)
+            .await;
         let backup = backup
             .map(|database| database.auth)
             .map_err(|why| why.to_string());
@@ -129,10 +137,10 @@ impl RestoredUsers {
                     .snapshots
                     .repository
                     .catalog()
-                    .is_own(&manifest.cluster_id);
+                    .is_own_timeline(&manifest.cluster_id);
             self.validate(&backup, is_own, job).await?;
         }
-        Ok(self.names(backup))
+        Ok(self.backup_user_names(backup))
     }
 
     /// Checks the users of an uploaded snapshot like [`Self::check_stored`]. `users` is `None` if
@@ -146,15 +154,15 @@ impl RestoredUsers {
         if choice.is_none() && self.serves_with_authentication().await {
             self.validate(&backup, false, &Job::default()).await?;
         }
-        Ok(self.names(backup))
+        Ok(self.backup_user_names(backup))
     }
 
     /// Returns the names of the backup's users if the restored cluster will have authentication
     /// enabled. An unreadable backup gives an empty list, because a recovery must not fail just for
     /// these names.
-    fn names(&self, backup: Result<AuthData, String>) -> Vec<String> {
+    fn backup_user_names(&self, backup: Result<AuthData, String>) -> Vec<String> {
         match backup {
-            Ok(backup) if backup.is_enabled() || self.wants_authentication() => {
+            Ok(backup) if backup.is_enabled() || self.is_auth_configured() => {
                 backup.user_names()
             }
             _ => Vec::new(),
@@ -176,7 +184,7 @@ impl RestoredUsers {
         if backup.has_only_root() {
             // If the backup has only `root`, the cluster usually has no other user either. Listing
             // its users then avoids taking a snapshot.
-            let others = job.wait_for(self.other_users()).await;
+            let others = job.wait_for(self.non_root_users()).await;
             if others.is_some_and(|others| others.is_empty()) {
                 return Ok(());
             }
@@ -205,17 +213,17 @@ impl RestoredUsers {
         )))
     }
 
-    fn wants_authentication(&self) -> bool {
-        self.env.view().etcd.wants_authentication
+    fn is_auth_configured(&self) -> bool {
+        self.env.view().etcd.is_auth_configured
     }
 
     /// Whether the backup's users are meant to be restored without asking, because the restore
     /// undoes an earlier restore or is part of `migrate`.
-    fn is_recovery(&self, manifest: &Manifest) -> bool {
+    fn is_undo_or_migration(&self, manifest: &Manifest) -> bool {
         if BackupKind::of(manifest) == BackupKind::Import {
             return self.is_migration_running();
         }
-        BackupKind::has_replaced_data(manifest)
+        BackupKind::holds_replaced_cluster_data(manifest)
             && !backup_id::is_recovery_point(&manifest.id)
     }
 
@@ -239,13 +247,13 @@ impl RestoredUsers {
         if !view.etcd.requires_client_certificates {
             return false;
         }
-        let members = &view.members.reachable;
+        let members = &view.members.healthy_endpoints;
         for member in members {
             let request = async {
                 let client = self
                     .env
                     .cluster
-                    .connect(&member.url, RequestLimits::Short)
+                    .connect(&member.url, RequestTimeouts::Short)
                     .await?;
                 client.authentication().await
             };
@@ -291,7 +299,10 @@ impl RestoredUsers {
         manifest: &Manifest,
         job: &Job,
     ) -> Result<Manifest, BackupError> {
-        let mut users = match self.snapshots.keys_of(&manifest.id, &no_keys(), job).await
+        let mut users = match self
+            .snapshots
+            .read_backup_keys(&manifest.id, &users_only_filter(), job)
+            .await
         {
             Ok(database) => database.auth,
             Err(why) => {
@@ -302,7 +313,7 @@ impl RestoredUsers {
         let saved_at_ms = job.wait_for(self.snapshots.save_users(&users)).await?;
         let (id, _) = backup_id::split_saved_users(&manifest.id);
         let id = backup_id::with_saved_users(id, saved_at_ms);
-        self.snapshots.find(&id, job).await
+        self.snapshots.find_or_build(&id, job).await
     }
 
     /// Emits the event that lists the users of a restored cluster, unless there are none.
@@ -340,7 +351,7 @@ impl RestoredUsers {
                 if !view.etcd.requires_client_certificates {
                     break;
                 }
-                if let Some(users) = self.other_users().await {
+                if let Some(users) = self.non_root_users().await {
                     self.announce(users.into_iter().map(|(name, _)| name).collect());
                     break;
                 }

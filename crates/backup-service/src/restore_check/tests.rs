@@ -31,11 +31,11 @@ async fn a_restore_waits_for_the_end_of_another_backup() {
     let mut next = std::pin::pin!(
         backups
             .full
-            .when_idle(|| backups.full.reserve("a restore", &Job::default()))
+            .start_when_idle(|| backups.full.reserve("a restore", &Job::default()))
     );
     let early = timeout(Duration::from_millis(50), &mut next).await;
     assert!(early.is_err(), "{early:?}");
-    backups.full.forget(&running.id);
+    backups.full.clear_attempt(&running.id);
     assert_eq!(next.await.unwrap().backup.by, "a restore");
 }
 
@@ -56,7 +56,11 @@ async fn damaged_and_strange_archives_are_refused() {
         .await;
     let id = imported.unwrap().id;
     let store = backups.repository.store().await.unwrap();
-    let manifest = backups.snapshots.find(&id, &Job::default()).await.unwrap();
+    let manifest = backups
+        .snapshots
+        .find_or_build(&id, &Job::default())
+        .await
+        .unwrap();
     let file = store.location(&manifest);
     let archive = fs::read(&file).unwrap();
     let check = async |archive: &[u8], expected: &str| {
@@ -113,7 +117,7 @@ async fn damaged_pages_stop_no_serving_cluster() {
         has_chosen_leases: true,
     };
     let serving = samples::healthy_view();
-    for (view, is_refused) in [(serving, true), (without_data(), false)] {
+    for (view, is_refused) in [(serving, true), (view_without_data(), false)] {
         let state = tempfile::tempdir().unwrap();
         let backups = samples::backups(state.path(), view);
         let uploaded = backups.restore.check_upload(upload(), with_leased).await;
@@ -133,7 +137,11 @@ async fn damaged_pages_stop_no_serving_cluster() {
             assert!(refusal.is_none_or(|why| why.contains("page 4 of its database")));
         }
 
-        let manifest = backups.snapshots.find(&id, &Job::default()).await.unwrap();
+        let manifest = backups
+            .snapshots
+            .find_or_build(&id, &Job::default())
+            .await
+            .unwrap();
         let failure = Some("etcdutl has panicked".to_owned());
         backups
             .repository
@@ -190,14 +198,14 @@ fn data_that_the_service_cannot_use() {
     check(database(small, 0, true), &secure, &[]);
     // A backup without authentication is accepted, because the planner enables authentication after
     // the restore.
-    secure.wants_authentication = true;
+    secure.is_auth_configured = true;
     check(database(small, 0, false), &secure, &[]);
 }
 
 #[tokio::test]
 async fn binaries_that_cannot_restore_are_refused() {
     let state = tempfile::tempdir().unwrap();
-    let mut view = without_data();
+    let mut view = view_without_data();
     view.etcd.restore_obstacle = Some("etcdutl is missing");
     let backups = samples::backups(state.path(), view);
     let id = write_good_backups(&backups, 1).await.remove(0).id;
@@ -211,7 +219,7 @@ async fn binaries_that_cannot_restore_are_refused() {
 
 /// Returns the view of a cluster whose members have lost all data, so that a restore neither waits
 /// for members nor takes a safety backup.
-fn without_data() -> ClusterView {
+fn view_without_data() -> ClusterView {
     let mut view = samples::unhealthy_view();
     view.members.databases.clear();
     (view.members.used_bytes, view.members.file_bytes) = (0, 0);
@@ -243,7 +251,7 @@ async fn write_good_backups(backups: &Arc<BackupService>, count: u64) -> Vec<Man
 /// falls back to an older backup; an explicit ID is refused.
 async fn check_fallback_from_damaged_backups(credentials: &str) {
     let state = tempfile::tempdir().unwrap();
-    let backups = samples::backups(state.path(), without_data());
+    let backups = samples::backups(state.path(), view_without_data());
     if !credentials.is_empty() {
         let file = state.path().join("credentials");
         fs::write(&file, credentials).unwrap();
@@ -320,7 +328,7 @@ async fn an_encrypted_one_does_so_too() {
 #[tokio::test]
 async fn a_store_that_takes_no_writes_prevents_only_a_restore_that_deletes_old_data() {
     let state = tempfile::tempdir().unwrap();
-    let backups = samples::backups(state.path(), without_data());
+    let backups = samples::backups(state.path(), view_without_data());
     let all = write_good_backups(&backups, 1).await;
     backups
         .prepare_restore(&all[0].id, true, false, &|_| {})
@@ -353,7 +361,7 @@ async fn unreadable_users_need_a_choice_unless_the_quorum_is_lost() {
         (true, None, false),
         (true, Some(UserChoice::Backup), true),
     ] {
-        let mut view = without_data();
+        let mut view = view_without_data();
         view.etcd.may_have_authentication = true;
         view.members.is_any_serving = is_serving;
         let state = tempfile::tempdir().unwrap();
@@ -402,7 +410,7 @@ async fn unreadable_leases_need_a_choice_unless_the_quorum_is_lost() {
         (true, true, true),
         (false, false, true),
     ] {
-        let mut view = without_data();
+        let mut view = view_without_data();
         view.members.is_any_serving = is_serving;
         let state = tempfile::tempdir().unwrap();
         let backups = samples::backups(state.path(), view);
@@ -413,7 +421,7 @@ async fn unreadable_leases_need_a_choice_unless_the_quorum_is_lost() {
             .unwrap()
             .id;
         let suffix = if has_chosen_leases {
-            backup_id::WITH_LEASED
+            backup_id::WITH_LEASED_SUFFIX
         } else {
             ""
         };
@@ -455,6 +463,10 @@ fn only_the_safety_backup_of_a_full_restore_is_an_undo() {
             by: by.to_owned(),
             ..Manifest::default()
         };
-        assert_eq!(BackupKind::has_replaced_data(&manifest), expected, "{by}");
+        assert_eq!(
+            BackupKind::holds_replaced_cluster_data(&manifest),
+            expected,
+            "{by}"
+        );
     }
 }

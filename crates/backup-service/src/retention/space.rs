@@ -9,7 +9,7 @@ use crate::decision::{DeleteRequest, InUse, Requests, SpaceClaim, advise_deletio
 use crate::error::BackupError;
 use crate::jobs::Job;
 
-const REASON: &str = "the store has no space for a new backup";
+const NO_SPACE_REASON: &str = "the store has no space for a new backup";
 
 impl Retention {
     /// Ensures that the store has `bytes` of free space. If necessary, deletes the backups that a
@@ -24,16 +24,16 @@ impl Retention {
         if self.check_space(store, bytes).await.is_ok() {
             return Ok(());
         }
-        self.delete_old(claim.trigger(), job).await;
+        self.delete_expired(claim.trigger(), job).await;
         let Err(mut space_error) = self.check_space(store, bytes).await else {
             return Ok(());
         };
-        let Some(request) = self.request_for(&space_error, claim) else {
+        let Some(request) = self.deletion_request_for(&space_error, claim) else {
             return Err(space_error);
         };
 
         let url = self.repository.config().url.clone();
-        let _guard = job.wait_for(self.runs.lock(url.clone())).await;
+        let _guard = job.wait_for(self.run_locks.lock(url.clone())).await;
         // List the store again, because the backups that are meant to be kept may have been deleted
         // manually since the last listing.
         job.wait_for(self.repository.list()).await?;
@@ -41,7 +41,7 @@ impl Retention {
             if let Some(permit) =
                 permit.revalidate(&self.repository.pins(), &self.repository.in_use())
             {
-                self.delete_backup(store, permit, REASON).await?;
+                self.delete_backup(store, permit, NO_SPACE_REASON).await?;
             }
             match self.check_space(store, bytes).await {
                 Ok(()) => return Ok(()),
@@ -67,7 +67,7 @@ impl Retention {
             return Err(space_error);
         }
         let decision = self.repository.decide(Requests {
-            delete: self.request_for(&space_error, claim),
+            delete: self.deletion_request_for(&space_error, claim),
             in_use: needed_by_restore(source),
             ..Requests::default()
         });
@@ -117,7 +117,7 @@ impl Retention {
                 self.repository
                     .env
                     .disk
-                    .check_store_space(directory, bytes)
+                    .check_space_off_thread(directory, bytes)
                     .await
             }
             None => Ok(()),
@@ -127,7 +127,7 @@ impl Retention {
     /// Builds the deletion request that frees the space which `error` reports as missing, or
     /// returns `None` for other errors. The error's sizes are rounded to megabytes, so the request
     /// asks for slightly less than their difference.
-    fn request_for(
+    fn deletion_request_for(
         &self,
         error: &BackupError,
         claim: SpaceClaim,
@@ -150,7 +150,7 @@ impl Retention {
 fn needed_by_restore(source: Option<&str>) -> InUse {
     let mut in_use = InUse::default();
     in_use
-        .restored
+        .being_restored
         .extend(source.map(|id| backup_id::split(id).0.to_owned()));
     in_use
 }

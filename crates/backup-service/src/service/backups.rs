@@ -27,7 +27,7 @@ impl BackupService {
         self.full.preempt().await;
         self.env.jobs.cancel_overdue();
         self.full.submit(BackupRequest {
-            parent: self.env.operator_request(self.env.now_ms()),
+            parent: self.env.operator_root_job(self.env.now_ms()),
             label,
             ..BackupRequest::regular(requested_by)
         })
@@ -112,13 +112,13 @@ impl BackupService {
 
     /// Lists the store, and describes one full backup with its pins.
     pub async fn show_stored(&self, id: &str) -> Result<Backup, BackupError> {
-        let (store, manifest) = self.repository.find_listed(id).await?;
+        let (store, manifest) = self.repository.list_and_find(id).await?;
         Ok(self.repository.describe(manifest, &store))
     }
 
     /// Lists the store while a client is waiting, so that [`Self::facts`] is current. A slow
     /// listing continues in the background after this call returns.
-    pub async fn refresh(&self) -> Result<(), BackupError> {
+    pub async fn refresh_listing(&self) -> Result<(), BackupError> {
         self.repository.list_for_client().await
     }
 
@@ -126,7 +126,7 @@ impl BackupService {
     /// backup that may still appear in a listing or be fetched from a sandbox is omitted.
     ///
     /// The result may be outdated. It may be used to decide to keep data, but deleting data
-    /// requires [`Self::proof`].
+    /// requires [`Self::listing_proof`].
     pub fn statuses<'a>(
         &self,
         ids: impl Iterator<Item = &'a String>,
@@ -136,7 +136,7 @@ impl BackupService {
 
     /// Returns the status of the backups `ids` as proven by the last listing of the store, or
     /// `None` if that listing has failed.
-    pub fn proof<'a>(
+    pub fn listing_proof<'a>(
         &self,
         ids: impl Iterator<Item = &'a String>,
     ) -> Option<ListingProof> {
@@ -187,7 +187,7 @@ impl BackupService {
     /// Returns the manifest of the archive that `id` refers to. For a recovery point, the archive
     /// is built first.
     pub async fn find_archive(&self, id: &str) -> Result<Manifest, BackupError> {
-        self.snapshots.find(id, &Job::default()).await
+        self.snapshots.find_or_build(id, &Job::default()).await
     }
 
     /// Streams an archive, starting at the byte offset `offset`. If the archive turns out to be
@@ -197,7 +197,7 @@ impl BackupService {
         manifest: &Manifest,
         offset: u64,
     ) -> Result<BoxStream<'static, Result<Bytes, StoreError>>, BackupError> {
-        self.repository.read(manifest, offset).await
+        self.repository.read_archive(manifest, offset).await
     }
 
     /// Whether the checksum of the snapshot inside this archive has already been checked, so that a

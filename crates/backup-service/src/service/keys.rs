@@ -23,7 +23,7 @@ impl BackupService {
         filter: &ReadFilter,
         job: &Job,
     ) -> Result<Database, KeyspaceError> {
-        self.snapshots.keys_of(id, filter, job).await
+        self.snapshots.read_backup_keys(id, filter, job).await
     }
 
     /// Reads the cluster's keys from a new snapshot, which includes every write that was
@@ -66,7 +66,7 @@ impl BackupService {
 
     /// Hashes the keys of the members in `pods`, reading one member's snapshot at a time. An error
     /// stays visible in [`Self::facts`] until the next comparison, or until
-    /// [`Self::forget_comparison`] is called.
+    /// [`Self::clear_comparison_error`] is called.
     pub async fn compare_members(
         &self,
         pods: Vec<SlotName>,
@@ -78,7 +78,7 @@ impl BackupService {
 
     /// Clears the error of the last comparison of members' data, once that comparison is no longer
     /// needed.
-    pub fn forget_comparison(&self) {
+    pub fn clear_comparison_error(&self) {
         self.env.state().comparison_error = None;
     }
 

@@ -3,7 +3,7 @@
 use std::pin::pin;
 
 use etcd_api::keys::KeyLine;
-use etcd_backup::catalog::{View, utc};
+use etcd_backup::catalog::{View, format_utc};
 use etcd_backup::store::Segment;
 use etcd_keys::ReadFilter;
 use futures_util::StreamExt;
@@ -14,8 +14,8 @@ use crate::error::BackupError;
 use crate::jobs::Job;
 use crate::recorder::CHANGE_FLUSH_TIMEOUT;
 
-fn gap(first: i64, last: i64, from_ms: u64, until_ms: u64, cause: &str) -> KeyLine {
-    let (from, until) = (utc(from_ms), utc(until_ms));
+fn gap_line(first: i64, last: i64, from_ms: u64, until_ms: u64, cause: &str) -> KeyLine {
+    let (from, until) = (format_utc(from_ms), format_utc(until_ms));
     KeyLine::Gap(format!(
         "Revisions {first} to {last}, from {from} to {until}, are missing: {cause}"
     ))
@@ -37,7 +37,7 @@ impl Snapshots {
         self.repository.list_segments_if_stale().await?;
         self.recorder.flush_changes(CHANGE_FLUSH_TIMEOUT).await;
         let catalog = self.repository.catalog();
-        let clusters = catalog.recorded_past();
+        let clusters = catalog.recorded_ancestors();
         if clusters.is_empty() {
             let why =
                 "the store has no segments. Set backup.continuous to record changes";
@@ -60,15 +60,19 @@ impl Snapshots {
             // detect gaps between segments.
             let mut oldest_covered =
                 timeline.head.map(|it| (it.revision + 1, it.until_ms));
-            let mut batches = pin!(self.repository.batches(&store, cluster_id, segments));
+            let mut batches =
+                pin!(self.repository.read_batches(&store, cluster_id, segments));
             while let Some((segment, batch)) = batches.next().await {
-                job.set_step(format!("reading the changes of {}", utc(segment.until_ms)));
+                job.set_step(format!(
+                    "reading the changes of {}",
+                    format_utc(segment.until_ms)
+                ));
                 let (oldest_revision, oldest_ms) =
                     oldest_covered.unwrap_or((segment.last + 1, segment.until_ms));
                 let mut gaps = Vec::new();
                 if segment.last + 1 < oldest_revision {
                     let cause = "no segment has them, or it needs another AGE_SECRET_KEY";
-                    gaps.push(gap(
+                    gaps.push(gap_line(
                         segment.last + 1,
                         oldest_revision - 1,
                         segment.until_ms,
@@ -86,7 +90,13 @@ impl Snapshots {
                             until_ms,
                             ..
                         } = segment;
-                        gaps.push(gap(first, last, from_ms, until_ms, &why.to_string()));
+                        gaps.push(gap_line(
+                            first,
+                            last,
+                            from_ms,
+                            until_ms,
+                            &why.to_string(),
+                        ));
                         Vec::new()
                     }
                     Err(why) => return Err(why),
@@ -97,7 +107,7 @@ impl Snapshots {
                         && (since_ms..forked_ms).contains(&it.seen_ms)
                 });
                 let changes = changes
-                    .flat_map(|it| it.of_keys(filter))
+                    .flat_map(|it| it.key_changes(filter))
                     .map(KeyLine::History);
                 let lines_of_segment: Box<dyn Iterator<Item = KeyLine> + Send> =
                     Box::new(gaps.into_iter().chain(changes));

@@ -3,8 +3,10 @@
 
 use std::time::Duration;
 
-use etcd_api::backup_id::{self, Point, UNLEASED};
-use etcd_backup::catalog::{Catalog, Defect, Latest, Located, RecoveryPoint, utc};
+use etcd_api::backup_id::{self, Point, UNLEASED_SUFFIX};
+use etcd_backup::catalog::{
+    Catalog, Defect, Latest, LocatedRange, RecoveryPoint, format_utc,
+};
 use etcd_backup::{Manifest, Store, catalog};
 use etcd_keys::rewriting::Leases;
 
@@ -16,7 +18,7 @@ use crate::recorder::CHANGE_FLUSH_TIMEOUT;
 /// installation may still be writing the segments that are about to be restored.
 const MAX_FOREIGN_LISTING_AGE: Duration = Duration::from_secs(2);
 
-pub(crate) struct Resolved {
+pub(crate) struct ResolvedSnapshot {
     pub(crate) point: RecoveryPoint,
     pub(crate) leases: Leases,
     pub(crate) users_saved_at_ms: Option<u64>,
@@ -31,13 +33,16 @@ pub(crate) struct Resolved {
 
 impl Snapshots {
     /// Resolves `id` to a full backup or recovery point, without building its snapshot.
-    pub(crate) async fn resolve(&self, id: &str) -> Result<Resolved, BackupError> {
-        self.list_for(id).await?;
+    pub(crate) async fn resolve(
+        &self,
+        id: &str,
+    ) -> Result<ResolvedSnapshot, BackupError> {
+        self.list_if_needed(id).await?;
         self.resolve_listed(id).await
     }
 
     /// Lists the store if `id` does not name a specific full backup, for example if it is `latest`.
-    pub(super) async fn list_for(&self, id: &str) -> Result<(), BackupError> {
+    pub(super) async fn list_if_needed(&self, id: &str) -> Result<(), BackupError> {
         match catalog::Target::parse(id) {
             Some(target) if target.backup.is_none() => {
                 self.repository.list_for_client().await
@@ -47,16 +52,19 @@ impl Snapshots {
     }
 
     /// Like [`Self::resolve`], but without listing the store, for a caller that has just listed it.
-    pub(crate) async fn resolve_listed(&self, id: &str) -> Result<Resolved, BackupError> {
+    pub(crate) async fn resolve_listed(
+        &self,
+        id: &str,
+    ) -> Result<ResolvedSnapshot, BackupError> {
         let target = catalog::Target::parse(id)
             .ok_or_else(|| BackupError::Unknown(id.to_owned()))?;
-        let mut attempts = 1..super::ATTEMPTS;
+        let mut attempts = 1..super::MAX_BUILD_ATTEMPTS;
         loop {
             match Box::pin(self.try_resolve(&target)).await {
                 Err(BackupError::DamagedSegment { .. }) if attempts.next().is_some() => {}
                 resolved => {
                     return resolved
-                        .map_err(|error| self.repository.explain_unknown(error));
+                        .map_err(|error| self.repository.explain_unknown_backup(error));
                 }
             }
         }
@@ -65,13 +73,13 @@ impl Snapshots {
     async fn try_resolve(
         &self,
         target: &catalog::Target,
-    ) -> Result<Resolved, BackupError> {
+    ) -> Result<ResolvedSnapshot, BackupError> {
         let store = self.repository.store().await?;
         let Latest {
             point,
             skipped,
             notes,
-        } = self.choose(&store, target).await?;
+        } = self.choose_recovery_point(&store, target).await?;
         let mut manifest = point.base.clone();
         if target.point.is_some() || !point.segments.is_empty() {
             manifest.id = Point::Revision(point.revision).id(&point.base.id);
@@ -80,7 +88,7 @@ impl Snapshots {
             if let Some(last) = point.segments.last() {
                 let changes = self
                     .repository
-                    .batch(&store, &manifest.cluster_id, *last)
+                    .read_batch(&store, &manifest.cluster_id, *last)
                     .await?
                     .changes;
                 let change = changes
@@ -92,7 +100,7 @@ impl Snapshots {
             manifest.ended_at_ms = manifest.begun_at_ms;
         }
         if target.leases == Leases::Drop {
-            manifest.id += UNLEASED;
+            manifest.id += UNLEASED_SUFFIX;
         }
         if let Some(saved_at_ms) = target.users_saved_at_ms {
             manifest.id = backup_id::with_saved_users(&manifest.id, saved_at_ms);
@@ -107,7 +115,7 @@ impl Snapshots {
                 ..manifest
             });
         }
-        Ok(Resolved {
+        Ok(ResolvedSnapshot {
             point,
             leases: target.leases,
             users_saved_at_ms: target.users_saved_at_ms,
@@ -117,13 +125,13 @@ impl Snapshots {
         })
     }
 
-    async fn choose(
+    async fn choose_recovery_point(
         &self,
         store: &Store,
         target: &catalog::Target,
     ) -> Result<Latest, BackupError> {
         let named_backup = match &target.backup {
-            Some(id) => Some(self.repository.find_full(store, id).await?),
+            Some(id) => Some(self.repository.find_full_backup(store, id).await?),
             None => None,
         };
         if let (Some(named_backup), None) = (&named_backup, target.point) {
@@ -134,7 +142,7 @@ impl Snapshots {
             });
         }
         self.repository.wait_for_segments().await?;
-        if self.repository.catalog().is_new() {
+        if self.repository.catalog().is_new_installation() {
             self.repository
                 .list_segments(MAX_FOREIGN_LISTING_AGE)
                 .await?;
@@ -173,7 +181,7 @@ impl Snapshots {
     async fn revision_at(
         &self,
         store: &Store,
-        located: &Located<'_>,
+        located: &LocatedRange<'_>,
         at_ms: u64,
     ) -> Result<i64, BackupError> {
         let Some(segment) = located.segment_at(at_ms) else {
@@ -181,15 +189,15 @@ impl Snapshots {
         };
         let found = self
             .repository
-            .batch(store, located.id, segment)
+            .read_batch(store, located.id, segment)
             .await?
             .revision_at(at_ms);
         let found = found.map_err(|(after_ms, seen_ms)| {
             BackupError::NotCovered(format!(
                 "the watch was interrupted, so changes between {} and {} have no exact time. Choose a \
                  time outside of that range, or find the revision with `backup history` and use --revision",
-                utc(after_ms),
-                utc(seen_ms)
+                format_utc(after_ms),
+                format_utc(seen_ms)
             ))
         });
         Ok(found?.unwrap_or(segment.last))

@@ -12,9 +12,9 @@ use crate::error::BackupError;
 use parking_lot::MappedMutexGuard;
 
 impl Snapshots {
-    fn saved_users(&self) -> MappedMutexGuard<'_, BTreeSet<u64>> {
+    fn saved_user_timestamps(&self) -> MappedMutexGuard<'_, BTreeSet<u64>> {
         self.env
-            .lock_state_part(|state| &mut state.restore.saved_users)
+            .lock_state_part(|state| &mut state.restore.saved_user_timestamps)
     }
 
     /// Writes `users` to the store, and returns the timestamp by which a snapshot ID can refer to
@@ -24,7 +24,7 @@ impl Snapshots {
         let store = self.repository.store_for_data().await?;
         let saved = store.put_users(saved_at_ms, &users.to_bytes()).await;
         saved.map_err(BackupError::UsersNotSaved)?;
-        self.saved_users().insert(saved_at_ms);
+        self.saved_user_timestamps().insert(saved_at_ms);
         Ok(saved_at_ms)
     }
 
@@ -34,13 +34,13 @@ impl Snapshots {
         saved_at_ms: u64,
     ) -> Result<AuthData, StoreError> {
         let users = AuthData::from_bytes(&store.read_users(saved_at_ms).await?)?;
-        self.saved_users().insert(saved_at_ms);
+        self.saved_user_timestamps().insert(saved_at_ms);
         Ok(users)
     }
 
     /// Deletes the saved users from the store once no restore is running.
     pub(super) async fn expire_saved_users(&self) {
-        let saved = self.saved_users().clone();
+        let saved = self.saved_user_timestamps().clone();
         if saved.is_empty() || self.env.view().restore.is_running {
             return;
         }
@@ -49,7 +49,7 @@ impl Snapshots {
         };
         for saved_at_ms in saved {
             // The deletion is attempted only once, because some stores allow no deletions.
-            self.saved_users().remove(&saved_at_ms);
+            self.saved_user_timestamps().remove(&saved_at_ms);
             if let Err(error) = store.delete_users(saved_at_ms).await {
                 warn!(%error, "cannot delete the users that a restore has saved");
             }

@@ -114,7 +114,7 @@ impl JournalEntry {
 pub(crate) struct Inventory {
     /// The URL of the current store.
     store: String,
-    contents: Contents,
+    contents: StoreContents,
     last_input: Sequence,
     /// For each scope with a listing in progress, the sequence number at which that listing began.
     listings: BTreeMap<Scope, Sequence>,
@@ -123,7 +123,7 @@ pub(crate) struct Inventory {
 }
 
 #[derive(Default)]
-struct Contents {
+struct StoreContents {
     listing: Listing,
     /// The paths of the segments whose last read failed. They are tracked here because the store
     /// cannot record that a segment is damaged.
@@ -136,7 +136,7 @@ impl Inventory {
     pub(crate) fn new(store: String, damaged_segments: BTreeSet<String>) -> Self {
         Inventory {
             store,
-            contents: Contents {
+            contents: StoreContents {
                 listing: Listing::default(),
                 damaged_segments,
             },
@@ -291,7 +291,7 @@ impl Edit {
     }
 }
 
-impl Contents {
+impl StoreContents {
     fn edit(&mut self, edit: &Edit, now_ms: u64) {
         match edit {
             Edit::Added(added) => {
@@ -331,7 +331,10 @@ impl Contents {
                 self.damaged_segments
                     .remove(&segment_path(timeline, segment));
                 let listed_segments = timelines.entry(timeline.clone()).or_default();
-                match listed_segments.binary_search_by_key(&identity(segment), identity) {
+                match listed_segments.binary_search_by_key(
+                    &without_damage_mark(segment),
+                    without_damage_mark,
+                ) {
                     Ok(index) => listed_segments[index] = *segment,
                     Err(index) => listed_segments.insert(index, *segment),
                 }
@@ -349,17 +352,21 @@ impl Contents {
                 // Update only a segment that is still listed, so that reading a segment which was
                 // deleted meanwhile does not add it again.
                 if let Some(listed_segments) = timelines.get_mut(timeline)
-                    && let Ok(index) =
-                        listed_segments.binary_search_by_key(&identity(segment), identity)
+                    && let Ok(index) = listed_segments.binary_search_by_key(
+                        &without_damage_mark(segment),
+                        without_damage_mark,
+                    )
                 {
                     listed_segments[index].is_damaged = *is_damaged;
                 }
             }
             SegmentChange::Deleted(segments) => {
-                let deleted: BTreeSet<Segment> = segments.iter().map(identity).collect();
+                let deleted: BTreeSet<Segment> =
+                    segments.iter().map(without_damage_mark).collect();
                 if let Some(listed_segments) = timelines.get_mut(timeline) {
-                    listed_segments
-                        .retain(|segment| !deleted.contains(&identity(segment)));
+                    listed_segments.retain(|segment| {
+                        !deleted.contains(&without_damage_mark(segment))
+                    });
                 }
             }
         }
@@ -394,7 +401,7 @@ impl Contents {
 }
 
 /// Returns `segment` without its damage mark, which leaves the fields that its file name encodes.
-fn identity(segment: &Segment) -> Segment {
+fn without_damage_mark(segment: &Segment) -> Segment {
     Segment {
         is_damaged: false,
         ..*segment

@@ -14,7 +14,7 @@ pub(crate) struct ExpectedBackups {
     backups: BTreeMap<String, Presence>,
     /// The ID of the newest backup that the previous scheduler knew. The first listing checks and
     /// clears it.
-    inherited: Option<String>,
+    previous_newest_id: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -30,25 +30,25 @@ enum Presence {
 }
 
 impl ExpectedBackups {
-    /// Creates the state from the result of [`Self::newest`] that the previous scheduler has
+    /// Creates the state from the result of [`Self::newest_id`] that the previous scheduler has
     /// persisted.
     pub(crate) fn resume(newest: Option<String>) -> Self {
         ExpectedBackups {
             backups: BTreeMap::new(),
-            inherited: newest,
+            previous_newest_id: newest,
         }
     }
 
     /// Returns the ID of the newest expected backup, which is the only one that is persisted. Older
     /// backups may have been deleted by a scheduler whose state was not saved afterwards, and would
     /// cause false warnings.
-    pub(crate) fn newest(&self) -> Option<String> {
+    pub(crate) fn newest_id(&self) -> Option<String> {
         let mut backups = self.backups.iter().rev();
         let newest =
             backups.find(|(_, presence)| !matches!(presence, Presence::BeingDeleted));
         newest
             .map(|(id, _)| id)
-            .max(self.inherited.as_ref())
+            .max(self.previous_newest_id.as_ref())
             .cloned()
     }
 
@@ -71,7 +71,7 @@ impl ExpectedBackups {
         let listed: BTreeSet<&str> = stored.clone().map(|entry| &*entry.id).collect();
         // Expect the inherited backup only if the store has no later backup. A later backup shows
         // that the persisted state is outdated.
-        if let Some(id) = self.inherited.take()
+        if let Some(id) = self.previous_newest_id.take()
             && listed.last().is_none_or(|newest| **newest < *id)
         {
             self.add(&id);
@@ -94,7 +94,8 @@ impl ExpectedBackups {
             .map(|entry| &*entry.id)
             .collect();
         let is_own = |entry: &&Entry| {
-            !entry.manifest.is_placeholder() && catalog.is_own(&entry.manifest.cluster_id)
+            !entry.manifest.is_placeholder()
+                && catalog.is_own_timeline(&entry.manifest.cluster_id)
         };
         for entry in stored.filter(is_own) {
             let presence = self

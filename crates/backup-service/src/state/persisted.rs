@@ -10,16 +10,16 @@ use serde::{Deserialize, Serialize};
 
 use super::inventory::Inventory;
 use super::missing::ExpectedBackups;
-use super::recording::{Progress, RecorderState};
+use super::recording::{RecorderProgress, RecorderState};
 use super::sandboxes::{SandboxStore, Sandboxes};
 use super::stores::{StoreContent, Stores};
-use super::{Attempt, Preemption, RestoreState, State, VerificationState};
+use super::{BackupAttempt, Preemption, RestoreState, State, VerificationState};
 use crate::config::{Config, DEFAULT_STORE_DIRECTORY, default_store_url};
 use crate::pins::HeldPins;
 
 /// The most damaged segments that are persisted, because the state store limits the size of an
 /// entry.
-const PERSISTED_DAMAGED_SEGMENTS: usize = 2_000;
+const MAX_PERSISTED_DAMAGED_SEGMENTS: usize = 2_000;
 
 /// The state with which the backup service of the next scheduler starts. The default value is the
 /// state of a new installation.
@@ -46,7 +46,7 @@ pub struct PersistedState {
     /// the store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) newest_backup: Option<String>,
-    pub(crate) continuous: Continuous,
+    pub(crate) continuous: ContinuousBackupState,
     /// The timelines that this installation has run, the oldest first.
     pub(crate) history: Vec<TimelineInfo>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -55,14 +55,14 @@ pub struct PersistedState {
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Continuous {
+pub(crate) struct ContinuousBackupState {
     /// The last comparison of the continuous backup with the live cluster, with the ID of the
     /// backup whose verification included it.
     pub(crate) verified: Option<(String, VerifiedMoment)>,
     /// The paths of the segments whose last read failed.
     pub(crate) damaged: BTreeSet<String>,
     #[serde(flatten)]
-    pub(crate) progress: Progress,
+    pub(crate) progress: RecorderProgress,
 }
 
 impl State {
@@ -74,12 +74,12 @@ impl State {
         now_ms: u64,
     ) -> Self {
         if saved.store != config.url {
-            saved.continuous = Continuous::default();
+            saved.continuous = ContinuousBackupState::default();
             saved.newest_backup = None;
         }
-        let own_directory = own_directory(state_dir);
+        let own_directory = default_store_directory(state_dir);
         let mut stores = Stores::read(state_dir);
-        if !config.is_own_disk && own_directory.is_dir() {
+        if !config.is_default_store && own_directory.is_dir() {
             // The local default store still holds backups from before `backup.store` was first set.
             stores.note(&default_store_url(state_dir), StoreContent::Backups, now_ms);
         }
@@ -87,9 +87,9 @@ impl State {
         saved
             .sandboxes
             .retain(|sandbox| Path::new(&sandbox.directory) != own_directory);
-        let mut attempt = Attempt {
+        let mut attempt = BackupAttempt {
             begun_at_ms: saved.last_begun_at_ms,
-            ..Attempt::default()
+            ..BackupAttempt::default()
         };
         match saved.attempt {
             Some(backup) if backup.state == BackupState::Running => {
@@ -103,21 +103,21 @@ impl State {
             sandboxes: Sandboxes::resume(saved.sandboxes, now_ms),
             credentials: Default::default(),
             history: saved.history,
-            keys: Vec::new(),
+            encryption_key_ids: Vec::new(),
             last_listing: None,
             segments_listed_at: None,
             unfinished_uploads: Vec::new(),
-            expected: ExpectedBackups::resume(saved.newest_backup),
-            forwarded: BTreeSet::new(),
-            moved: None,
+            expected_backups: ExpectedBackups::resume(saved.newest_backup),
+            forwarded_stores: BTreeSet::new(),
+            moved_store: None,
             deleted_safety_backups: BTreeSet::new(),
             held_pins: saved.pins,
             pin_failure: None,
             holds: Vec::new(),
-            not_verified: saved.not_verified,
-            last_written: None,
+            verification_failure: saved.not_verified,
+            last_written_sha256: None,
             attempt,
-            unread_uploads: Vec::new(),
+            unchecked_uploads: Vec::new(),
             recorder: RecorderState {
                 progress: saved.continuous.progress,
                 ..RecorderState::default()
@@ -159,13 +159,16 @@ impl State {
                 .collect(),
             attempt: self.attempt_to_persist(),
             last_begun_at_ms: self.attempt.begun_at_ms,
-            not_verified: self.not_verified.clone(),
+            not_verified: self.verification_failure.clone(),
             pins: self.held_pins.clone(),
             store: config.url.clone(),
-            newest_backup: self.expected.newest(),
-            continuous: Continuous {
+            newest_backup: self.expected_backups.newest_id(),
+            continuous: ContinuousBackupState {
                 verified: self.verification.comparison.clone(),
-                damaged: damaged.take(PERSISTED_DAMAGED_SEGMENTS).cloned().collect(),
+                damaged: damaged
+                    .take(MAX_PERSISTED_DAMAGED_SEGMENTS)
+                    .cloned()
+                    .collect(),
                 progress: self.recorder.progress.clone(),
             },
             history: self.history.clone(),
@@ -207,7 +210,7 @@ impl State {
         let unfinished = match &self.attempt.backup {
             Some(backup)
                 if backup.state == BackupState::Running
-                    && config.is_own_disk
+                    && config.is_default_store
                     && !ids.contains(&backup.id) =>
             {
                 Some(backup.id.clone())
@@ -217,7 +220,7 @@ impl State {
         if ids.is_empty() && unfinished.is_none() {
             return None;
         }
-        let directory = own_directory(state_dir).display().to_string();
+        let directory = default_store_directory(state_dir).display().to_string();
         Some(SandboxStore::new(
             machine.to_owned(),
             directory,
@@ -227,6 +230,6 @@ impl State {
     }
 }
 
-fn own_directory(state_dir: &Path) -> PathBuf {
+fn default_store_directory(state_dir: &Path) -> PathBuf {
     state_dir.join(DEFAULT_STORE_DIRECTORY)
 }

@@ -20,7 +20,7 @@ pub(crate) struct RecorderState {
     pub(crate) unknown_ttls: Ttls,
     pub(crate) is_recording: bool,
     pub(crate) failure: Option<String>,
-    pub(crate) progress: Progress,
+    pub(crate) progress: RecorderProgress,
     /// When the continuous backup was enabled in this scheduler process, with the store URL and the
     /// cluster ID to which that time applies.
     pub(crate) enabled_since: Option<(tokio::time::Instant, [String; 2])>,
@@ -30,16 +30,16 @@ pub(crate) struct RecorderState {
 /// overloading a member.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Progress {
+pub(crate) struct RecorderProgress {
     pub(crate) baselines: Baselines,
     /// The most recent range of revisions that the watch has skipped. Earlier ranges are not kept.
-    pub(crate) skip: Option<Skip>,
+    pub(crate) skip: Option<SkippedRange>,
 }
 
 /// A range of revisions that the watch has skipped. No later watch requests them; they can only be
 /// backfilled from a full backup.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Skip {
+pub(crate) struct SkippedRange {
     pub(crate) cluster_id: String,
     /// The position just before the first skipped revision.
     pub(crate) after: Head,
@@ -69,7 +69,7 @@ impl Baselines {
             earlier.retain(|baseline| reading.bytes_since(baseline).is_some());
             let mut kept: Vec<_> = heads
                 .into_iter()
-                .filter_map(|head| last_before(&earlier, head))
+                .filter_map(|head| last_baseline_up_to(&earlier, head))
                 .chain([reading])
                 .collect();
             kept.dedup();
@@ -85,11 +85,11 @@ impl Baselines {
         url: &str,
         reading: &WriteCounters,
     ) -> Option<u64> {
-        reading.bytes_since(&last_before(self.0.get(url)?, head)?)
+        reading.bytes_since(&last_baseline_up_to(self.0.get(url)?, head)?)
     }
 }
 
-fn last_before(baselines: &[WriteCounters], head: i64) -> Option<WriteCounters> {
+fn last_baseline_up_to(baselines: &[WriteCounters], head: i64) -> Option<WriteCounters> {
     baselines
         .iter()
         .rfind(|baseline| baseline.revision <= head)

@@ -15,11 +15,11 @@ use serde::{Deserialize, Serialize};
 
 /// How long the scheduler keeps trying to fetch from an earlier sandbox. DC/OS garbage-collects a
 /// sandbox after two days at the latest (`--gc_delay`).
-const GIVEN_UP_AFTER_MS: u64 = 2 * 24 * 3600 * 1000;
+const FETCH_TIMEOUT_MS: u64 = 2 * 24 * 3600 * 1000;
 
 /// How long an agent has to keep reporting a sandbox or its backups as absent before they count as
 /// lost. A restarting agent answers requests before it has attached its sandboxes again.
-const GONE_AFTER_MS: u64 = 30_000;
+const ABSENCE_TIMEOUT_MS: u64 = 30_000;
 
 /// How many backup IDs are persisted for each sandbox. The state store limits the size of an entry,
 /// and a message lists no more IDs than this anyway.
@@ -91,7 +91,7 @@ pub(crate) struct SandboxFetch {
     pub(crate) damaged_segments: BTreeSet<String>,
     /// The IDs of the backups whose pin files have been copied. A later attempt must not copy them
     /// again, or it would restore a pin that an operator has removed since.
-    pub(crate) with_copied_pins: BTreeSet<String>,
+    pub(crate) backups_with_copied_pins: BTreeSet<String>,
 }
 
 /// How far the fetch from one sandbox has come.
@@ -112,7 +112,7 @@ impl SandboxFetch {
 
     /// Records a failed fetch attempt. `absent_at_ms` is the current time if the agent has reported
     /// the sandbox or the remaining backups as absent, and `None` after any other failure.
-    pub(crate) fn fail(&mut self, failure: String, absent_at_ms: Option<u64>) {
+    pub(crate) fn record_failure(&mut self, failure: String, absent_at_ms: Option<u64>) {
         (self.phase, self.failure) = (Phase::AwaitingRetry, Some(failure));
         self.absent_since_ms =
             absent_at_ms.map(|now_ms| self.absent_since_ms.unwrap_or(now_ms));
@@ -126,11 +126,11 @@ impl SandboxFetch {
     pub(crate) fn should_give_up(&self, now_ms: u64) -> bool {
         let is_gone = self
             .absent_since_ms
-            .is_some_and(|since_ms| now_ms >= since_ms + GONE_AFTER_MS);
+            .is_some_and(|since_ms| now_ms >= since_ms + ABSENCE_TIMEOUT_MS);
         let has_timed_out = self
             .store
             .left_at_ms
-            .is_some_and(|at_ms| now_ms >= at_ms + GIVEN_UP_AFTER_MS);
+            .is_some_and(|at_ms| now_ms >= at_ms + FETCH_TIMEOUT_MS);
         self.phase == Phase::AwaitingRetry && (is_gone || has_timed_out)
     }
 }
@@ -139,9 +139,9 @@ impl SandboxFetch {
 /// latest pins and verification results.
 #[derive(Default)]
 pub(crate) struct Sandboxes {
-    pub(crate) sources: Vec<SandboxFetch>,
+    pub(crate) fetches: Vec<SandboxFetch>,
     /// The IDs of the backups that restores are waiting for. These backups are fetched first.
-    pub(crate) wanted: BTreeSet<String>,
+    pub(crate) priority_backups: BTreeSet<String>,
     /// The IDs of the backups that this scheduler has deleted while sandboxes were still to be
     /// fetched. They must not be fetched again.
     excluded: BTreeSet<String>,
@@ -162,30 +162,30 @@ impl Sandboxes {
                 failure: None,
                 absent_since_ms: None,
                 damaged_segments: BTreeSet::new(),
-                with_copied_pins: BTreeSet::new(),
+                backups_with_copied_pins: BTreeSet::new(),
             }
         });
         Sandboxes {
-            sources: sources.collect(),
+            fetches: sources.collect(),
             ..Sandboxes::default()
         }
     }
 
     pub(crate) fn stores(&self) -> Vec<SandboxStore> {
-        self.sources
+        self.fetches
             .iter()
             .map(|source| source.store.clone())
             .collect()
     }
 
     pub(crate) fn get_mut(&mut self, url: &str) -> Option<&mut SandboxFetch> {
-        self.sources
+        self.fetches
             .iter_mut()
             .find(|source| source.store.url() == url)
     }
 
     pub(crate) fn are_all_tried(&self) -> bool {
-        self.sources
+        self.fetches
             .iter()
             .all(|source| source.phase != Phase::Untried)
     }
@@ -193,14 +193,14 @@ impl Sandboxes {
     /// Whether a fetch is running or about to start. A sandbox that is waiting for a retry does not
     /// count, because its agent may be down for days.
     pub(crate) fn is_fetching(&self) -> bool {
-        self.sources
+        self.fetches
             .iter()
             .any(|source| source.phase != Phase::AwaitingRetry)
     }
 
     /// Records that the agent has failed to list the sandbox `url`. `is_absent` means that the
     /// agent has reported the sandbox as nonexistent.
-    pub(crate) fn fail_to_open(
+    pub(crate) fn record_open_failure(
         &mut self,
         url: &str,
         failure: String,
@@ -210,7 +210,7 @@ impl Sandboxes {
         let Some(source) = self.get_mut(url) else {
             return;
         };
-        source.fail(failure, is_absent.then_some(now_ms));
+        source.record_failure(failure, is_absent.then_some(now_ms));
         source.files = None;
         let left_at_ms = source.store.left_at_ms;
         self.backup_needed_after_ms = self.backup_needed_after_ms.max(left_at_ms);
@@ -218,7 +218,7 @@ impl Sandboxes {
 
     /// Prevents the deleted backup `id` from being fetched from any sandbox.
     pub(crate) fn exclude(&mut self, id: &str) {
-        for source in &mut self.sources {
+        for source in &mut self.fetches {
             self.excluded.insert(id.to_owned());
             if source
                 .store
@@ -251,7 +251,7 @@ impl Sandboxes {
 
     /// Returns the backups of a sandbox that have not been copied to the current store, except one
     /// that was still being written.
-    pub(crate) fn missing(
+    pub(crate) fn unfetched_complete(
         store: &SandboxStore,
         is_stored: impl Fn(&str) -> bool,
     ) -> Vec<String> {
@@ -262,14 +262,14 @@ impl Sandboxes {
 
     /// Returns the backups that are lost when the sandbox `store` is given up: those that have not
     /// been copied, and that no remaining sandbox has either.
-    pub(crate) fn lost_with(
+    pub(crate) fn lost_backups(
         &self,
         store: &SandboxStore,
         is_stored: impl Fn(&str) -> bool,
     ) -> Vec<String> {
-        let mut ids = Self::missing(store, &is_stored);
-        for other in &self.sources {
-            let elsewhere = Self::missing(&other.store, &is_stored);
+        let mut ids = Self::unfetched_complete(store, &is_stored);
+        for other in &self.fetches {
+            let elsewhere = Self::unfetched_complete(&other.store, &is_stored);
             ids.retain(|id| !elsewhere.contains(id));
         }
         ids
@@ -281,7 +281,7 @@ impl Sandboxes {
         let mut ids = BTreeSet::new();
         let mut failures: Vec<&str> = Vec::new();
         let mut left_at_ms = None;
-        for SandboxFetch { store, failure, .. } in &self.sources {
+        for SandboxFetch { store, failure, .. } in &self.fetches {
             let Some(failure) = failure else { continue };
             ids.extend(Self::unfetched(store, &is_stored));
             left_at_ms = left_at_ms.max(store.left_at_ms);
@@ -298,8 +298,9 @@ impl Sandboxes {
         } else {
             format!("Backups {}", name_some(&ids, ids.len()))
         };
-        let deadline =
-            etcd_backup::catalog::utc(left_at_ms.unwrap_or_default() + GIVEN_UP_AFTER_MS);
+        let deadline = etcd_backup::catalog::format_utc(
+            left_at_ms.unwrap_or_default() + FETCH_TIMEOUT_MS,
+        );
         Some(Warning::NotFetched(format!(
             "{subject} cannot be fetched from an earlier scheduler's sandbox. {}. The scheduler tries until {deadline}",
             failures.join(". ")
@@ -314,12 +315,12 @@ mod tests {
     #[test]
     fn a_sandbox_is_given_up_after_two_days_or_once_it_stays_absent() {
         for (absences, last_ms, expected) in [
-            ([false, false], GIVEN_UP_AFTER_MS - 1, false),
-            ([false, false], GIVEN_UP_AFTER_MS, true),
-            ([true, true], GONE_AFTER_MS - 1, false),
-            ([true, true], GONE_AFTER_MS, true),
-            ([false, true], GONE_AFTER_MS, false),
-            ([true, false], GONE_AFTER_MS, false),
+            ([false, false], FETCH_TIMEOUT_MS - 1, false),
+            ([false, false], FETCH_TIMEOUT_MS, true),
+            ([true, true], ABSENCE_TIMEOUT_MS - 1, false),
+            ([true, true], ABSENCE_TIMEOUT_MS, true),
+            ([false, true], ABSENCE_TIMEOUT_MS, false),
+            ([true, false], ABSENCE_TIMEOUT_MS, false),
         ] {
             let store = SandboxStore::new(
                 "a".to_owned(),
@@ -332,10 +333,15 @@ mod tests {
             let first = Sandboxes::resume(vec![store.clone()], 0);
             let mut sandboxes = Sandboxes::resume(first.stores(), 10);
             for (is_absent, now_ms) in absences.into_iter().zip([0, last_ms]) {
-                sandboxes.fail_to_open(&store.url(), String::new(), is_absent, now_ms);
+                sandboxes.record_open_failure(
+                    &store.url(),
+                    String::new(),
+                    is_absent,
+                    now_ms,
+                );
             }
             assert_eq!(
-                sandboxes.sources[0].should_give_up(last_ms),
+                sandboxes.fetches[0].should_give_up(last_ms),
                 expected,
                 "{absences:?} at {last_ms}"
             );

@@ -6,8 +6,12 @@ use super::*;
 
 const HALF_DAY: Duration = Duration::from_secs(12 * 3600);
 
-async fn with_default_schedule(etcd: &Etcd, store: &TempDir, age: Duration) -> Service {
-    let mut service = Service::new(etcd, store, age).await;
+async fn service_with_default_schedule(
+    etcd: &Etcd,
+    store: &TempDir,
+    age: Duration,
+) -> TestService {
+    let mut service = TestService::new(etcd, store, age).await;
     service.options.backup.schedule = etcd_config::BackupOptions::default().schedule;
     service
         .backups
@@ -28,25 +32,28 @@ fn pause_time() -> std::sync::mpsc::Sender<()> {
 #[tokio::test]
 async fn a_cluster_gets_backups_once_it_has_a_write_and_full_agents_are_no_warning() {
     let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
-    let service = with_default_schedule(&etcd, &store, Duration::ZERO).await;
+    let service = service_with_default_schedule(&etcd, &store, Duration::ZERO).await;
     let (backups, _paused) = (&service.backups, pause_time());
     advance(HALF_DAY + 20 * MINUTE).await;
     backups.schedule.take_if_due().await;
-    assert_eq!((service.ids().len(), backups.warnings().len()), (0, 0));
+    assert_eq!(
+        (service.backup_ids().len(), backups.warnings().len()),
+        (0, 0)
+    );
 
     etcdctl(&etcd, &["put", "key", "value"]);
     advance(HALF_DAY + 6 * MINUTE).await;
     backups.schedule.take_if_due().await;
-    assert_eq!(service.ids().len(), 1);
+    assert_eq!(service.backup_ids().len(), 1);
 
     // No agent has resources for the verification task, so it never starts.
     assert!(backups.verifier.being_verified().is_some());
-    until("the wait for an agent", || {
-        backups.cluster.verification().is_some()
+    poll_until("the wait for an agent", || {
+        backups.cluster.pending_verification().is_some()
     })
     .await;
     advance(2 * MINUTE).await;
-    until("the end of the verification", || {
+    poll_until("the end of the verification", || {
         backups.verifier.being_verified().is_none()
     })
     .await;
@@ -61,17 +68,17 @@ async fn in_a_new_installation_latest_stays_the_earlier_ones_backup() {
     let store = tempfile::tempdir().unwrap();
     let (lost_etcd, new_etcd) = tokio::join!(Etcd::start("lost"), Etcd::start("new"));
     etcdctl(&lost_etcd, &["put", "key", "precious"]);
-    let lost = Service::new(&lost_etcd, &store, Duration::ZERO).await;
+    let lost = TestService::new(&lost_etcd, &store, Duration::ZERO).await;
     lost.backups.create_before_upgrade("t").await.unwrap();
 
     for key in ["a", "b", "c"] {
         etcdctl(&new_etcd, &["put", key, "new"]);
     }
-    let new = with_default_schedule(&new_etcd, &store, 60 * MINUTE).await;
+    let new = service_with_default_schedule(&new_etcd, &store, 60 * MINUTE).await;
     let _paused = pause_time();
     advance(HALF_DAY).await;
     new.backups.schedule.take_if_due().await;
-    assert_eq!(new.ids().len(), 2);
+    assert_eq!(new.backup_ids().len(), 2);
     let Backup { id, .. } = new.backups.show(LATEST).await.unwrap();
-    assert_eq!([id], *lost.ids());
+    assert_eq!([id], *lost.backup_ids());
 }

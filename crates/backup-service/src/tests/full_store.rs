@@ -10,7 +10,7 @@ use crate::decision::SpaceClaim;
 use crate::full::RetentionMode;
 
 /// Writes five backups of 1 MB. Returns their IDs.
-pub(super) async fn fill(service: &Service) -> Vec<String> {
+pub(super) async fn write_five_backups(service: &TestService) -> Vec<String> {
     let env = &service.backups.env;
     let store = service.backups.repository.store().await.unwrap();
     let mut data = vec![0; 1 << 20];
@@ -40,8 +40,8 @@ async fn service_with_space(
     state: &TempDir,
     megabytes: u64,
     is_default_store: bool,
-) -> Service {
-    let mut service = Service::new(etcd, state, 60 * MINUTE).await;
+) -> TestService {
+    let mut service = TestService::new(etcd, state, 60 * MINUTE).await;
     let options = &mut service.options;
     options.scheduler.state_dir = state.path().to_owned();
     options.scheduler.disk.0 = 128 + megabytes;
@@ -50,7 +50,7 @@ async fn service_with_space(
         options.backup.store = None;
         std::fs::create_dir(state.path().join("backups")).unwrap();
     }
-    service.start_again(|_| {});
+    service.restart(|_| {});
     service
 }
 
@@ -60,7 +60,7 @@ async fn no_pin_ends_for_space_and_the_failure_names_the_deletion() {
     for is_default_store in [false, true] {
         let state = tempfile::tempdir().unwrap();
         let service = service_with_space(&etcd, &state, 4, is_default_store).await;
-        let (backups, old_ids) = (&service.backups, fill(&service).await);
+        let (backups, old_ids) = (&service.backups, write_five_backups(&service).await);
         for id in &old_ids {
             backups.repository.pin_restore_source(id);
         }
@@ -72,7 +72,7 @@ async fn no_pin_ends_for_space_and_the_failure_names_the_deletion() {
             running.result().await,
             Err(BackupError::DiskLimit { .. })
         ));
-        assert_eq!(service.ids(), old_ids);
+        assert_eq!(service.backup_ids(), old_ids);
         assert!(backups.warnings()[0].contains("`backup delete ID`"));
     }
 }
@@ -81,7 +81,7 @@ async fn no_pin_ends_for_space_and_the_failure_names_the_deletion() {
 async fn the_default_store_gives_up_its_oldest_unpinned_backup_but_not_to_the_schedule() {
     let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
     let service = service_with_space(&etcd, &state, 4, true).await;
-    let (backups, old_ids) = (&service.backups, fill(&service).await);
+    let (backups, old_ids) = (&service.backups, write_five_backups(&service).await);
     backups.repository.pin_restore_source(&old_ids[0]);
     let back_up = async |trigger, retention| {
         let request = BackupRequest {
@@ -110,7 +110,7 @@ async fn the_default_store_gives_up_its_oldest_unpinned_backup_but_not_to_the_sc
             Err(BackupError::DiskLimit { .. })
         ));
     }
-    assert_eq!(service.ids(), old_ids);
+    assert_eq!(service.backup_ids(), old_ids);
 
     let new = back_up(Trigger::Request, RetentionMode::WhenFull)
         .await
@@ -118,7 +118,7 @@ async fn the_default_store_gives_up_its_oldest_unpinned_backup_but_not_to_the_sc
         .manifest
         .id;
     assert_eq!(
-        service.ids(),
+        service.backup_ids(),
         [&old_ids[..1], &old_ids[3..], &[new]].concat()
     );
 }
@@ -127,7 +127,7 @@ async fn the_default_store_gives_up_its_oldest_unpinned_backup_but_not_to_the_sc
 async fn a_restore_does_not_count_on_the_space_of_its_source() {
     let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
     let service = service_with_space(&etcd, &state, 4, false).await;
-    let (backups, old_ids) = (&service.backups, fill(&service).await);
+    let (backups, old_ids) = (&service.backups, write_five_backups(&service).await);
     // With an empty database, the safety backup itself needs no space.
     backups
         .cluster
@@ -152,7 +152,7 @@ async fn a_restore_does_not_count_on_the_space_of_its_source() {
 async fn expired_backups_give_way_to_a_safety_upload_but_not_to_an_import() {
     let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
     let service = service_with_space(&etcd, &state, 4, false).await;
-    let (backups, old_ids) = (&service.backups, fill(&service).await);
+    let (backups, old_ids) = (&service.backups, write_five_backups(&service).await);
     backups.repository.ensure_listed().await.unwrap();
     let snapshot = database(30, 10, false);
     let upload = |data: &[u8]| Upload {
@@ -162,7 +162,7 @@ async fn expired_backups_give_way_to_a_safety_upload_but_not_to_an_import() {
     let truncated = &snapshot[..snapshot.len() / 2];
 
     let refused = Box::pin(backups.full.import(upload(truncated), "alice", false)).await;
-    assert_eq!(service.ids(), old_ids);
+    assert_eq!(service.backup_ids(), old_ids);
     assert!(matches!(refused, Err(BackupError::DiskLimit { .. })));
     let refused = Box::pin(backups.full.inspect(upload(truncated))).await;
     assert!(matches!(refused, Err(BackupError::DiskLimit { .. })));
@@ -172,7 +172,7 @@ async fn expired_backups_give_way_to_a_safety_upload_but_not_to_an_import() {
         .store_volume(volume, upload(&snapshot))
         .await
         .unwrap();
-    let ids = service.ids();
+    let ids = service.backup_ids();
     assert_eq!((ids.len(), &ids[..2]), (3, &old_ids[3..]));
 }
 
@@ -180,14 +180,14 @@ async fn expired_backups_give_way_to_a_safety_upload_but_not_to_an_import() {
 async fn a_full_store_deletes_what_has_expired() {
     let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
     let service = service_with_space(&etcd, &state, 4, false).await;
-    let old_ids = fill(&service).await;
+    let old_ids = write_five_backups(&service).await;
     let request = BackupRequest {
         retention: RetentionMode::WhenFull,
         ..BackupRequest::regular("alice")
     };
     let running = service.backups.full.submit(request).unwrap();
     let new = running.result().await.unwrap().manifest.id;
-    assert_eq!(service.ids(), [&old_ids[3..], &[new]].concat());
+    assert_eq!(service.backup_ids(), [&old_ids[3..], &[new]].concat());
 }
 
 #[tokio::test]
@@ -212,7 +212,7 @@ async fn the_default_store_keeps_what_the_operator_has_set() {
                 .unwrap();
             running.result().await.unwrap();
         }
-        assert_eq!(service.ids().len(), expected);
+        assert_eq!(service.backup_ids().len(), expected);
     }
 }
 
@@ -221,7 +221,7 @@ async fn a_restore_names_the_backups_to_delete_unless_the_cluster_is_down_or_non
  {
     let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
     let service = service_with_space(&etcd, &state, 5, true).await;
-    let (backups, old_ids) = (&service.backups, fill(&service).await);
+    let (backups, old_ids) = (&service.backups, write_five_backups(&service).await);
     for id in &old_ids[..3] {
         backups.repository.pin_restore_source(id);
     }

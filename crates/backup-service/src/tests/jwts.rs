@@ -9,7 +9,7 @@ use super::*;
 #[tokio::test]
 async fn the_users_of_a_backup_get_a_revision_above_that_of_all_jwts() {
     let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
-    let service = Service::new(&etcd, &store, Duration::ZERO).await;
+    let service = TestService::new(&etcd, &store, Duration::ZERO).await;
     let backups = &service.backups;
     etcdctl(&etcd, &["user", "add", "early:password"]);
     let backup = backups.full.submit(BackupRequest::regular("alice"));
@@ -23,7 +23,7 @@ async fn the_users_of_a_backup_get_a_revision_above_that_of_all_jwts() {
         let source = backups.prepare_restore(&request, false, false, &|_| {});
         let id = Box::pin(source).await.unwrap().id;
         let filter = ReadFilter::default();
-        let database = backups.snapshots.keys_of(&id, &filter, &job).await;
+        let database = backups.snapshots.read_backup_keys(&id, &filter, &job).await;
         let users = database.unwrap().auth;
         (
             users.user_names().join(" "),

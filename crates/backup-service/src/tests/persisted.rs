@@ -10,7 +10,7 @@ use futures_util::StreamExt;
 
 use super::*;
 
-const FORMAT_1: &str = r#"{"format": 1, "value": {
+const FORMAT_1_SAMPLE: &str = r#"{"format": 1, "value": {
     "stores": {"s3://old": 5},
     "attempt": {"id": "20261229-080000", "state": "failed", "by": "alice", "begun_at_ms": 7,
         "copied_bytes": 0, "database_bytes": 9, "error": "access denied", "content": null},
@@ -51,7 +51,7 @@ impl Fixture {
         let mut options = samples::options_in(&host);
         options.backup.store = Some(self.url(store));
         options.backup.continuous = true;
-        samples::backups_with(&options, samples::healthy_view(), &self.state)
+        samples::backups_with_state(&options, samples::healthy_view(), &self.state)
     }
 
     /// Writes the `value` of a sample JSON entry to the state store, and returns that value.
@@ -82,7 +82,7 @@ async fn upload(backups: &BackupService, id: &str) -> Manifest {
 #[test]
 fn format_1_is_read_whole() {
     let fixture = Fixture::new();
-    let sample = fixture.put_sample(&FORMAT_1.replace("URL", &fixture.url("a")));
+    let sample = fixture.put_sample(&FORMAT_1_SAMPLE.replace("URL", &fixture.url("a")));
     let backups = fixture.scheduler("a");
     assert_eq!(
         backups.warnings(),
@@ -196,7 +196,7 @@ async fn a_segment_stays_damaged_on_another_host_until_it_is_repaired() {
     fs::write(file, vec![0; packed.segment.bytes as usize]).unwrap();
     first
         .repository
-        .batches(&store, "c1", vec![packed.segment])
+        .read_batches(&store, "c1", vec![packed.segment])
         .count()
         .await;
     first.persist().await;

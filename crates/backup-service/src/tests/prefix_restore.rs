@@ -14,9 +14,9 @@ struct Fixture {
     etcd: Etcd,
     store: TempDir,
     state: Arc<StandInStateStore>,
-    service: Service,
-    persisting: JoinHandle<()>,
-    good: String,
+    service: TestService,
+    persist_task: JoinHandle<()>,
+    good_backup_id: String,
 }
 
 async fn start_scheduler(
@@ -24,17 +24,17 @@ async fn start_scheduler(
     store: &TempDir,
     state: &Arc<StandInStateStore>,
     age: Duration,
-) -> (Service, JoinHandle<()>) {
-    let mut service = Service::new(etcd, store, age).await;
+) -> (TestService, JoinHandle<()>) {
+    let mut service = TestService::new(etcd, store, age).await;
     service.options.backup.keep_last = 1;
     service.options.backup.verify = false;
-    service.start_again(|host| host.state = Arc::clone(state));
+    service.restart(|host| host.state = Arc::clone(state));
     let persisting =
         tokio::spawn(Arc::clone(&service.backups).run(BackgroundTask::State));
     (service, persisting)
 }
 
-async fn back_up(service: &Service) -> String {
+async fn back_up(service: &TestService) -> String {
     let running = service
         .backups
         .full
@@ -60,16 +60,16 @@ impl Fixture {
             store,
             state,
             service,
-            persisting,
-            good,
+            persist_task: persisting,
+            good_backup_id: good,
         };
         assert!(fixture.warns_of_loss());
         fixture
     }
 
     async fn restart_scheduler(&mut self, age: Duration) {
-        self.persisting.abort();
-        (self.service, self.persisting) =
+        self.persist_task.abort();
+        (self.service, self.persist_task) =
             start_scheduler(&self.etcd, &self.store, &self.state, age).await;
     }
 
@@ -78,7 +78,7 @@ impl Fixture {
     async fn restore(&self, prefix: &str) {
         let backups = &self.service.backups;
         let order = PrefixOrder {
-            backup: self.good.clone(),
+            backup: self.good_backup_id.clone(),
             prefix: prefix.to_owned(),
             cluster_id: backups.env.cluster_id(),
             revision: self.etcd.client.status().await.unwrap().revision,
@@ -102,8 +102,8 @@ impl Fixture {
             .any(|warning| warning.contains("may lack data"))
     }
 
-    fn has_source(&self) -> bool {
-        self.service.ids().contains(&self.good)
+    fn has_good_backup(&self) -> bool {
+        self.service.backup_ids().contains(&self.good_backup_id)
     }
 }
 
@@ -111,7 +111,7 @@ impl Fixture {
 async fn the_warning_and_the_source_outlast_the_restore_of_one_prefix() {
     let fixture = Fixture::new().await;
     fixture.restore("/shop/").await;
-    assert!(fixture.has_source());
+    assert!(fixture.has_good_backup());
     assert!(fixture.warns_of_loss());
     fixture.restore("/billing/").await;
     assert!(etcdctl(&fixture.etcd, &["get", "/billing/a"]).contains("value"));
@@ -140,10 +140,10 @@ async fn a_restore_of_all_keys_ends_the_warning_and_deletes_nothing() {
     full.submit(request).unwrap().result().await.unwrap();
     assert!(fixture.warns_of_loss());
 
-    let before = fixture.service.ids();
+    let before = fixture.service.backup_ids();
     fixture.restore("").await;
     assert!(!fixture.warns_of_loss());
-    let after = fixture.service.ids();
+    let after = fixture.service.backup_ids();
     assert!(
         before.iter().all(|id| after.contains(id)),
         "{before:?} {after:?}"
@@ -155,7 +155,7 @@ async fn retention_keeps_the_source_for_a_day_across_restarts() {
     let mut fixture = Fixture::new().await;
     // Accept the backup from after the key loss. Otherwise the source would stay pinned for longer,
     // as the last backup before the loss.
-    let suspect_id = fixture.service.ids().pop().unwrap();
+    let suspect_id = fixture.service.backup_ids().pop().unwrap();
     fixture
         .service
         .backups
@@ -174,8 +174,12 @@ async fn retention_keeps_the_source_for_a_day_across_restarts() {
             .unwrap()
             .deleted_next;
         back_up(&fixture.service).await;
-        assert_eq!(fixture.has_source(), is_kept, "{age:?}");
-        assert_eq!(deleted_next.contains(&fixture.good), !is_kept, "{age:?}");
+        assert_eq!(fixture.has_good_backup(), is_kept, "{age:?}");
+        assert_eq!(
+            deleted_next.contains(&fixture.good_backup_id),
+            !is_kept,
+            "{age:?}"
+        );
     }
 }
 
@@ -183,6 +187,11 @@ async fn retention_keeps_the_source_for_a_day_across_restarts() {
 async fn an_operator_can_delete_the_source() {
     let fixture = Fixture::new().await;
     fixture.restore("/shop/").await;
-    fixture.service.backups.delete(&fixture.good).await.unwrap();
-    assert!(!fixture.has_source());
+    fixture
+        .service
+        .backups
+        .delete(&fixture.good_backup_id)
+        .await
+        .unwrap();
+    assert!(!fixture.has_good_backup());
 }

@@ -33,12 +33,12 @@ pub(crate) fn options_in(directory: &Path) -> Options {
     options
 }
 
-fn view_of(member: MemberEndpoint, started_at_ms: u64) -> ClusterView {
+fn single_member_view(member: MemberEndpoint, started_at_ms: u64) -> ClusterView {
     let database = DatabaseUsage {
         pod: member.pod,
-        file: 20_480,
-        in_use: 16_384,
-        quota: QUOTA_BYTES,
+        file_bytes: 20_480,
+        used_bytes: 16_384,
+        quota_bytes: QUOTA_BYTES,
     };
     ClusterView {
         id: Some(member.cluster_id),
@@ -48,11 +48,11 @@ fn view_of(member: MemberEndpoint, started_at_ms: u64) -> ClusterView {
             is_any_healthy: true,
             is_any_serving: true,
             running_urls: vec![member.url.clone()],
-            reachable: vec![member],
+            healthy_endpoints: vec![member],
             snapshot_obstacle: None,
             memory_bytes: 1 << 30,
-            used_bytes: database.in_use,
-            file_bytes: database.file,
+            used_bytes: database.used_bytes,
+            file_bytes: database.file_bytes,
             can_hash_keys: true,
             has_no_space_alarm: false,
             databases: vec![database],
@@ -74,7 +74,7 @@ pub(crate) fn healthy_view() -> ClusterView {
         cluster_id: ClusterId(0xc1),
         url: ABSENT_URL.to_owned(),
     };
-    view_of(member, 1_763_690_000_000)
+    single_member_view(member, 1_763_690_000_000)
 }
 
 /// Returns the view of the same cluster as [`healthy_view`], but without any healthy member.
@@ -82,13 +82,17 @@ pub(crate) fn unhealthy_view() -> ClusterView {
     let mut view = healthy_view();
     view.members.is_any_healthy = false;
     view.members.is_any_serving = false;
-    view.members.reachable.clear();
+    view.members.healthy_endpoints.clear();
     view.members.snapshot_obstacle = Some("no follower is healthy".to_owned());
     view
 }
 
 /// Returns the view of a healthy cluster whose only member is `etcd`, reached at `port`.
-pub(super) async fn view_on(etcd: &Etcd, port: u16, started_at_ms: u64) -> ClusterView {
+pub(super) async fn view_of_etcd(
+    etcd: &Etcd,
+    port: u16,
+    started_at_ms: u64,
+) -> ClusterView {
     let status = etcd.client.status().await.unwrap();
     let member = MemberEndpoint {
         pod: SlotName::of(0),
@@ -96,18 +100,18 @@ pub(super) async fn view_on(etcd: &Etcd, port: u16, started_at_ms: u64) -> Clust
         cluster_id: ClusterId(status.cluster_id),
         url: format!("http://127.0.0.1:{port}"),
     };
-    view_of(member, started_at_ms)
+    single_member_view(member, started_at_ms)
 }
 
 /// Creates a backup service whose clock starts at the real time, with the default store in
 /// `state_dir` and an empty state store.
 pub(crate) fn backups(state_dir: &Path, view: ClusterView) -> Instance {
-    backups_with(&options_in(state_dir), view, &Arc::default())
+    backups_with_state(&options_in(state_dir), view, &Arc::default())
 }
 
 /// Creates a backup service whose clock starts at the real time, and which loads its persisted
 /// state from `state`.
-pub(crate) fn backups_with(
+pub(crate) fn backups_with_state(
     options: &Options,
     view: ClusterView,
     state: &Arc<StandInStateStore>,
@@ -128,7 +132,7 @@ pub(crate) fn volume_upload(
             is_database_only: false,
         },
         None => VolumeData::Replaced {
-            by: "a backup".to_owned(),
+            replaced_by: "a backup".to_owned(),
         },
     };
     VolumeUpload {

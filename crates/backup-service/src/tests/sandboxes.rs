@@ -64,7 +64,7 @@ impl Fixture {
 
     /// Runs the first scheduler, which writes `count` backups, a pin on the oldest of them, a
     /// segment and a file of saved users. Returns the manifests of the backups.
-    async fn fill(&self, count: u64) -> Vec<Manifest> {
+    async fn run_first_scheduler(&self, count: u64) -> Vec<Manifest> {
         let backups = self.scheduler();
         let (repository, cluster_id) = (&backups.repository, backups.env.cluster_id());
         let store = repository.store().await.unwrap();
@@ -101,10 +101,10 @@ impl Fixture {
 
 /// Returns the IDs of the backups whose archives can be read completely, each with whether it is
 /// still in an earlier sandbox.
-async fn readable(backups: &Instance) -> Vec<(String, bool)> {
+async fn readable_backups(backups: &Instance) -> Vec<(String, bool)> {
     let mut readable = Vec::new();
     for manifest in backups.repository.manifests().await {
-        if let Ok(archive) = backups.repository.read(&manifest, 0).await
+        if let Ok(archive) = backups.repository.read_archive(&manifest, 0).await
             && archive.try_collect::<Vec<_>>().await.is_ok()
         {
             readable.push((manifest.id.clone(), manifest.is_in_sandbox()));
@@ -114,7 +114,7 @@ async fn readable(backups: &Instance) -> Vec<(String, bool)> {
 }
 
 /// Returns what `readable` yields once all these backups have been fetched from their sandbox.
-fn fetched(manifests: &[Manifest]) -> Vec<(String, bool)> {
+fn as_fetched(manifests: &[Manifest]) -> Vec<(String, bool)> {
     manifests
         .iter()
         .map(|manifest| (manifest.id.clone(), false))
@@ -124,9 +124,9 @@ fn fetched(manifests: &[Manifest]) -> Vec<(String, bool)> {
 #[tokio::test]
 async fn all_files_follow_into_each_sandbox_and_are_encrypted_in_a_later_store() {
     let mut fixture = Fixture::new();
-    let manifests = fixture.fill(2).await;
+    let manifests = fixture.run_first_scheduler(2).await;
     let second = fixture.next_scheduler().await;
-    assert_eq!(readable(&second).await, fetched(&manifests));
+    assert_eq!(readable_backups(&second).await, as_fetched(&manifests));
     let users = second.repository.store().await.unwrap().read_users(7).await;
     assert_eq!(users.unwrap(), b"users");
 
@@ -140,9 +140,9 @@ async fn all_files_follow_into_each_sandbox_and_are_encrypted_in_a_later_store()
     fixture.options.backup.store = Some(format!("file://{}", store.display()));
     fixture.options.backup.credentials = Some(credentials.display().to_string());
     let backups = fixture.next_scheduler().await;
-    assert_eq!(readable(&backups).await, fetched(&manifests));
+    assert_eq!(readable_backups(&backups).await, as_fetched(&manifests));
     assert_eq!(backups.env.to_persisted().sandboxes, []);
-    let pins = backups.repository.pins().of(&manifests[0]);
+    let pins = backups.repository.pins().for_backup(&manifests[0]);
     assert_eq!(pins[0].reason, PinReason::RestoreSource);
     backups.repository.list_segments_if_stale().await.unwrap();
     let catalog = backups.repository.catalog();
@@ -162,7 +162,7 @@ async fn all_files_follow_into_each_sandbox_and_are_encrypted_in_a_later_store()
 async fn an_interrupted_fetch_is_finished_by_the_next_scheduler_and_brings_no_deleted_backup_back()
  {
     let fixture = Fixture::new();
-    let manifests = fixture.fill(3).await;
+    let manifests = fixture.run_first_scheduler(3).await;
     let broken_download = Some(format!("{}/etcd_snapshot", manifests[1].id));
     fixture.set_faults(AgentFaults {
         broken_download,
@@ -173,7 +173,7 @@ async fn an_interrupted_fetch_is_finished_by_the_next_scheduler_and_brings_no_de
         (manifests[0].id.clone(), false),
         (manifests[2].id.clone(), false),
     ];
-    assert_eq!(readable(&second).await, expected);
+    assert_eq!(readable_backups(&second).await, expected);
     assert!(second.repository.pins().has_backup(&manifests[0].id));
     for manifest in [&manifests[0], &manifests[2]] {
         second.delete(&manifest.id).await.unwrap();
@@ -182,21 +182,21 @@ async fn an_interrupted_fetch_is_finished_by_the_next_scheduler_and_brings_no_de
 
     fixture.set_faults(AgentFaults::default());
     let third = fixture.next_scheduler().await;
-    assert_eq!(readable(&third).await, fetched(&manifests[1..2]));
+    assert_eq!(readable_backups(&third).await, as_fetched(&manifests[1..2]));
     assert_eq!(third.warnings(), [""; 0]);
 }
 
 #[tokio::test]
 async fn a_failed_listing_of_the_sandbox_does_not_make_it_count_as_empty() {
     let fixture = Fixture::new();
-    let manifests = fixture.fill(1).await;
+    let manifests = fixture.run_first_scheduler(1).await;
     fixture.set_faults(AgentFaults {
         failing_downloads: Arc::new(1.into()),
         ..AgentFaults::default()
     });
     assert_eq!(
-        readable(&fixture.next_scheduler().await).await,
-        fetched(&manifests)
+        readable_backups(&fixture.next_scheduler().await).await,
+        as_fetched(&manifests)
     );
 }
 
@@ -204,7 +204,7 @@ async fn a_failed_listing_of_the_sandbox_does_not_make_it_count_as_empty() {
 async fn retention_waits_for_the_fetch() {
     let mut fixture = Fixture::new();
     let store = fixture.root.path().join("store");
-    fixture.fill(1).await;
+    fixture.run_first_scheduler(1).await;
     fs::create_dir(&store).unwrap();
     fixture.options.backup.store = Some(format!("file://{}", store.display()));
     let backups = fixture.scheduler();
@@ -234,7 +234,7 @@ async fn retention_waits_for_the_fetch() {
     tokio::time::pause();
     backups
         .retention
-        .delete_old(Trigger::Request, &Job::default())
+        .delete_expired(Trigger::Request, &Job::default())
         .await;
     tokio::time::resume();
     let has_both = || {
@@ -245,7 +245,7 @@ async fn retention_waits_for_the_fetch() {
     Box::pin(backups.repository.fetch_once()).await;
     backups
         .retention
-        .delete_old(Trigger::Request, &Job::default())
+        .delete_expired(Trigger::Request, &Job::default())
         .await;
     assert!(!has_both());
 }
@@ -253,7 +253,7 @@ async fn retention_waits_for_the_fetch() {
 #[tokio::test]
 async fn a_damaged_backup_is_named_and_does_not_hold_up_the_others() {
     let fixture = Fixture::new();
-    let manifests = fixture.fill(2).await;
+    let manifests = fixture.run_first_scheduler(2).await;
     let is_archive = |file: &PathBuf| {
         file.ends_with(format!("{}/etcd_snapshot.tar.gz", manifests[1].id))
     };
@@ -263,14 +263,20 @@ async fn a_damaged_backup_is_named_and_does_not_hold_up_the_others() {
         .unwrap();
     fs::write(archive, vec![0; manifests[1].archive_bytes as usize]).unwrap();
     let backups = fixture.next_scheduler().await;
-    assert_eq!(readable(&backups).await, fetched(&manifests[..1]));
-    assert_eq!(backups.host.losses(), [[manifests[1].id.as_str()]]);
+    assert_eq!(
+        readable_backups(&backups).await,
+        as_fetched(&manifests[..1])
+    );
+    assert_eq!(
+        backups.host.lost_backup_events(),
+        [[manifests[1].id.as_str()]]
+    );
 }
 
 #[tokio::test]
 async fn an_agent_that_is_away_is_named_causes_a_backup_and_is_given_up_after_two_days() {
     let mut fixture = Fixture::new();
-    let manifests = fixture.fill(1).await;
+    let manifests = fixture.run_first_scheduler(1).await;
     fixture.set_faults(AgentFaults {
         refusal: refusal("is not connected to Mesos"),
         ..AgentFaults::default()
@@ -289,11 +295,14 @@ async fn an_agent_that_is_away_is_named_causes_a_backup_and_is_given_up_after_tw
             .repository
             .needs_backup_after_sandbox(&second.repository.catalog())
     );
-    assert_eq!(second.host.losses().len(), 0);
+    assert_eq!(second.host.lost_backup_events().len(), 0);
 
     fixture.now_ms += 49 * 3600 * 1000;
     let third = fixture.next_scheduler().await;
-    assert_eq!(third.host.losses(), [[manifests[0].id.as_str()]]);
+    assert_eq!(
+        third.host.lost_backup_events(),
+        [[manifests[0].id.as_str()]]
+    );
     assert_eq!(third.env.to_persisted().sandboxes, []);
 }
 
@@ -301,7 +310,7 @@ async fn an_agent_that_is_away_is_named_causes_a_backup_and_is_given_up_after_tw
 async fn a_file_that_cannot_be_downloaded_is_named_and_stops_no_other_transfer() {
     for file in ["etcd_snapshot.tar.gz", "manifest.json"] {
         let fixture = Fixture::new();
-        let manifests = fixture.fill(4).await;
+        let manifests = fixture.run_first_scheduler(4).await;
         let broken = format!("{}/{file}", manifests[3].id);
         let faults = AgentFaults {
             broken_download: Some(broken.clone()),
@@ -309,7 +318,11 @@ async fn a_file_that_cannot_be_downloaded_is_named_and_stops_no_other_transfer()
         };
         fixture.set_faults(faults.clone());
         let backups = fixture.next_scheduler().await;
-        assert_eq!(readable(&backups).await, fetched(&manifests[..3]), "{file}");
+        assert_eq!(
+            readable_backups(&backups).await,
+            as_fetched(&manifests[..3]),
+            "{file}"
+        );
         let segments = backups.repository.store().await.unwrap().segments().await;
         assert_eq!(segments.unwrap().len(), 1, "{file}");
         let warnings = backups.warnings();
@@ -317,7 +330,7 @@ async fn a_file_that_cannot_be_downloaded_is_named_and_stops_no_other_transfer()
             warnings.iter().any(|warning| warning.contains(&broken)),
             "{warnings:?}"
         );
-        assert_eq!(backups.host.losses().len(), 0);
+        assert_eq!(backups.host.lost_backup_events().len(), 0);
 
         let downloads = faults.downloads.lock().clone();
         let first_archive = downloads.iter().find(|path| path.ends_with(".tar.gz"));
@@ -332,14 +345,17 @@ async fn a_file_that_cannot_be_downloaded_is_named_and_stops_no_other_transfer()
 async fn a_short_listing_is_tried_again_and_then_announced_as_a_loss() {
     for does_recover in [true, false] {
         let fixture = Fixture::new();
-        let manifests = fixture.fill(2).await;
+        let manifests = fixture.run_first_scheduler(2).await;
         fixture.set_faults(AgentFaults {
             unlisted: Some(manifests[0].id.clone()),
             ..AgentFaults::default()
         });
         let backups = fixture.next_scheduler().await;
-        assert_eq!(readable(&backups).await, fetched(&manifests[1..]));
-        assert_eq!(backups.host.losses().len(), 0);
+        assert_eq!(
+            readable_backups(&backups).await,
+            as_fetched(&manifests[1..])
+        );
+        assert_eq!(backups.host.lost_backup_events().len(), 0);
 
         if does_recover {
             fixture.set_faults(AgentFaults::default());
@@ -349,10 +365,13 @@ async fn a_short_listing_is_tried_again_and_then_announced_as_a_loss() {
         tokio::time::resume();
         Box::pin(backups.repository.fetch_once()).await;
         if does_recover {
-            assert_eq!(readable(&backups).await, fetched(&manifests));
-            assert_eq!(backups.host.losses().len(), 0);
+            assert_eq!(readable_backups(&backups).await, as_fetched(&manifests));
+            assert_eq!(backups.host.lost_backup_events().len(), 0);
         } else {
-            assert_eq!(backups.host.losses(), [[manifests[0].id.as_str()]]);
+            assert_eq!(
+                backups.host.lost_backup_events(),
+                [[manifests[0].id.as_str()]]
+            );
         }
         assert_eq!(
             backups
@@ -367,7 +386,7 @@ async fn a_short_listing_is_tried_again_and_then_announced_as_a_loss() {
 async fn no_plaintext_is_fetched_into_a_store_with_encrypted_backups_unless_that_is_allowed()
  {
     let mut fixture = Fixture::new();
-    let manifests = fixture.fill(1).await;
+    let manifests = fixture.run_first_scheduler(1).await;
     let (store, credentials) = (
         fixture.root.path().join("store"),
         fixture.root.path().join("credentials"),
@@ -398,15 +417,15 @@ async fn no_plaintext_is_fetched_into_a_store_with_encrypted_backups_unless_that
     fs::write(&credentials, "ALLOW_UNENCRYPTED_BACKUPS=true").unwrap();
     fixture.options.backup.credentials = Some(credentials.display().to_string());
     assert_eq!(
-        readable(&fixture.next_scheduler().await).await,
-        fetched(&manifests)
+        readable_backups(&fixture.next_scheduler().await).await,
+        as_fetched(&manifests)
     );
 }
 
 #[tokio::test]
 async fn sandboxes_that_fail_alike_have_one_warning() {
     let fixture = Fixture::new();
-    let manifests = fixture.fill(2).await;
+    let manifests = fixture.run_first_scheduler(2).await;
     fixture.set_faults(AgentFaults {
         broken_download: Some(format!("{}/etcd_snapshot", manifests[1].id)),
         ..AgentFaults::default()
@@ -435,7 +454,7 @@ async fn sandboxes_that_fail_alike_have_one_warning() {
 #[tokio::test]
 async fn a_further_attempt_brings_back_no_pin_that_an_operator_has_ended() {
     let fixture = Fixture::new();
-    let manifests = fixture.fill(2).await;
+    let manifests = fixture.run_first_scheduler(2).await;
     fixture.set_faults(AgentFaults {
         broken_download: Some(format!("{}/etcd_snapshot", manifests[1].id)),
         ..AgentFaults::default()

@@ -33,7 +33,7 @@ impl Instance {
         host: StandInHost,
     ) -> Self {
         let settings = HostSettings {
-            service: options.service.name.as_str().to_owned(),
+            service_name: options.service.name.as_str().to_owned(),
             state_dir: options.scheduler.state_dir.clone(),
             disk_limit: Some(options.scheduler.disk.0 << 20).filter(|bytes| *bytes > 0),
             sandbox_machine: host.sandbox_machine.clone(),

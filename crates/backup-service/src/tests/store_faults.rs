@@ -33,30 +33,30 @@ enum Fault {
 }
 
 #[derive(Debug)]
-struct Injection {
+struct FaultInjection {
     fault: Fault,
     /// The zero-based index of the request that gets the fault.
     at_request: usize,
     requests: AtomicUsize,
-    is_reached: CancellationToken,
-    is_released: CancellationToken,
+    fault_reached: CancellationToken,
+    request_released: CancellationToken,
     /// Signalled once the store has carried out the request that `Fault::Slow` delayed.
-    is_done: CancellationToken,
+    request_done: CancellationToken,
 }
 
-impl Injection {
+impl FaultInjection {
     fn new(fault: Fault, at_request: usize) -> Arc<Self> {
-        Arc::new(Injection {
+        Arc::new(FaultInjection {
             fault,
             at_request,
             requests: AtomicUsize::new(0),
-            is_reached: CancellationToken::new(),
-            is_released: CancellationToken::new(),
-            is_done: CancellationToken::new(),
+            fault_reached: CancellationToken::new(),
+            request_released: CancellationToken::new(),
+            request_done: CancellationToken::new(),
         })
     }
 
-    async fn around<T>(
+    async fn run_request<T>(
         self: Arc<Self>,
         request: impl Future<Output = Result<T>>,
     ) -> Result<T> {
@@ -64,10 +64,10 @@ impl Injection {
             return request.await;
         }
         if self.fault == Fault::Slow {
-            self.is_reached.cancel();
-            self.is_released.cancelled().await;
+            self.fault_reached.cancel();
+            self.request_released.cancelled().await;
             let result = request.await;
-            self.is_done.cancel();
+            self.request_done.cancel();
             return result;
         }
         if self.fault == Fault::Full {
@@ -86,7 +86,7 @@ impl Injection {
         if self.fault != Fault::Refused {
             drop(request.await);
         }
-        self.is_reached.cancel();
+        self.fault_reached.cancel();
         if self.fault == Fault::Hangs {
             pending::<()>().await;
         }
@@ -98,25 +98,25 @@ impl Injection {
 }
 
 #[derive(Debug)]
-struct Layer {
+struct FaultLayer {
     inner: Arc<dyn ObjectStore>,
-    injection: Arc<Injection>,
+    injection: Arc<FaultInjection>,
 }
 
-impl Layer {
-    fn injection(&self) -> Arc<Injection> {
+impl FaultLayer {
+    fn injection(&self) -> Arc<FaultInjection> {
         Arc::clone(&self.injection)
     }
 }
 
-impl fmt::Display for Layer {
+impl fmt::Display for FaultLayer {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.inner.fmt(formatter)
     }
 }
 
 #[async_trait]
-impl ObjectStore for Layer {
+impl ObjectStore for FaultLayer {
     async fn put_opts(
         &self,
         path: &Path,
@@ -127,7 +127,9 @@ impl ObjectStore for Layer {
         // client has disconnected.
         let (inner, path) = (Arc::clone(&self.inner), path.clone());
         let put = async move { inner.put_opts(&path, payload, options).await };
-        tokio::spawn(self.injection().around(put)).await.unwrap()
+        tokio::spawn(self.injection().run_request(put))
+            .await
+            .unwrap()
     }
 
     async fn put_multipart_opts(
@@ -136,13 +138,13 @@ impl ObjectStore for Layer {
         options: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
         self.injection()
-            .around(self.inner.put_multipart_opts(path, options))
+            .run_request(self.inner.put_multipart_opts(path, options))
             .await
     }
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
         self.injection()
-            .around(self.inner.get_opts(path, options))
+            .run_request(self.inner.get_opts(path, options))
             .await
     }
 
@@ -155,7 +157,10 @@ impl ObjectStore for Layer {
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
         let files = std::future::ready(Ok(self.inner.list(prefix)));
-        self.injection().around(files).try_flatten_stream().boxed()
+        self.injection()
+            .run_request(files)
+            .try_flatten_stream()
+            .boxed()
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
@@ -172,24 +177,24 @@ impl ObjectStore for Layer {
     }
 }
 
-async fn service_with(
+async fn service_with_fault(
     etcd: &Etcd,
     store: &TempDir,
-    injection: &Arc<Injection>,
-) -> Service {
-    let mut service = Service::new(etcd, store, 60 * MINUTE).await;
+    injection: &Arc<FaultInjection>,
+) -> TestService {
+    let mut service = TestService::new(etcd, store, 60 * MINUTE).await;
     service.options.backup.verify = false;
 
     let injection = Arc::clone(injection);
     let layer = Box::new(move |store: etcd_backup::Store| {
         store.with_layer(|inner| {
-            Arc::new(Layer {
+            Arc::new(FaultLayer {
                 inner,
                 injection: Arc::clone(&injection),
             })
         })
     });
-    service.start_again(|host| host.store_layer = layer);
+    service.restart(|host| host.store_layer = layer);
     service
 }
 
@@ -201,15 +206,15 @@ fn request() -> BackupRequest {
     }
 }
 
-async fn back_up(service: &Service) -> Manifest {
+async fn back_up(service: &TestService) -> Manifest {
     let running = service.backups.full.submit(request()).unwrap();
     let stored = timeout(MINUTE, running.result()).await.unwrap();
     stored.unwrap().manifest
 }
 
-fn files_of(service: &Service, store: &TempDir, id: &str) -> Vec<PathBuf> {
+fn files_of(service: &TestService, store: &TempDir, id: &str) -> Vec<PathBuf> {
     let env = &service.backups.env;
-    let folder = store.path().join(&env.service).join(env.cluster_id());
+    let folder = store.path().join(&env.service_name).join(env.cluster_id());
     let entries = std::fs::read_dir(folder.join(id)).into_iter().flatten();
     entries.map(|entry| entry.unwrap().path()).collect()
 }
@@ -223,10 +228,10 @@ async fn skip_grace_period() {
 }
 
 /// Cancels the backup `id` while it is blocked on the faulty request.
-async fn cancel(service: &Service, id: &str, injection: &Injection) {
+async fn cancel(service: &TestService, id: &str, injection: &FaultInjection) {
     let mut deletion = Box::pin(service.backups.delete(id));
     assert!((&mut deletion).now_or_never().is_none());
-    injection.is_released.cancel();
+    injection.request_released.cancel();
     if injection.fault == Fault::Hangs {
         skip_grace_period().await;
     }
@@ -241,21 +246,21 @@ async fn a_backup_that_fails_or_is_cancelled_at_any_request_leaves_nothing() {
     for number in 0..10 {
         etcdctl(&etcd, &["put", &format!("/{number}"), "value"]);
     }
-    let first = back_up(&Service::new(&etcd, &store, Duration::ZERO).await).await;
+    let first = back_up(&TestService::new(&etcd, &store, Duration::ZERO).await).await;
     etcdctl(&etcd, &["del", "--prefix", "/"]);
 
     for fault in [Fault::Refused, Fault::AnswerLost, Fault::Slow, Fault::Hangs] {
         let mut failures = 0;
         for at_request in 0..50 {
-            let injection = Injection::new(fault, at_request);
-            let service = service_with(&etcd, &store, &injection).await;
+            let injection = FaultInjection::new(fault, at_request);
+            let service = service_with_fault(&etcd, &store, &injection).await;
             let running = service.backups.full.submit(request()).unwrap();
             let id = running.backup.id.clone();
             let is_cancelled = matches!(fault, Fault::Slow | Fault::Hangs);
             let mut ended = Box::pin(timeout(MINUTE, running.result()));
             let result = tokio::select! {
                 result = &mut ended => result,
-                () = injection.is_reached.cancelled(), if is_cancelled => {
+                () = injection.fault_reached.cancelled(), if is_cancelled => {
                     cancel(&service, &id, &injection).await;
                     ended.await
                 }
@@ -264,7 +269,7 @@ async fn a_backup_that_fails_or_is_cancelled_at_any_request_leaves_nothing() {
                 result.unwrap(),
                 format!("{fault:?} at request {at_request}"),
             );
-            if !injection.is_reached.is_cancelled() {
+            if !injection.fault_reached.is_cancelled() {
                 // The backup finished before it reached the faulty request. Disable the fault, so
                 // that the following requests do not trigger it.
                 injection.requests.store(at_request + 1, Ordering::Relaxed);
@@ -299,7 +304,11 @@ async fn a_backup_that_fails_or_is_cancelled_at_any_request_leaves_nothing() {
             let repository = &service.backups.repository;
             drop(repository.check(&next, &Job::default()).await.unwrap());
             repository.list().await.unwrap();
-            assert_eq!(service.ids(), [first.id.as_str(), &next.id], "{case}");
+            assert_eq!(
+                service.backup_ids(),
+                [first.id.as_str(), &next.id],
+                "{case}"
+            );
             service.backups.delete(&next.id).await.unwrap();
         }
         // At least four requests are essential: listing the store, writing the archive, writing the
@@ -311,8 +320,8 @@ async fn a_backup_that_fails_or_is_cancelled_at_any_request_leaves_nothing() {
 /// Starts a backup, and waits until it is blocked on its request with the index `number`. Request 0
 /// writes the archive.
 async fn start_until_request(
-    service: &Service,
-    injection: &Injection,
+    service: &TestService,
+    injection: &FaultInjection,
     number: usize,
 ) -> (
     String,
@@ -323,7 +332,7 @@ async fn start_until_request(
         .requests
         .store(injection.at_request - number, Ordering::Relaxed);
     let running = service.backups.full.submit(request()).unwrap();
-    timeout(MINUTE, injection.is_reached.cancelled())
+    timeout(MINUTE, injection.fault_reached.cancelled())
         .await
         .unwrap();
     (running.backup.id.clone(), async move {
@@ -338,8 +347,8 @@ async fn a_backup_is_not_listed_as_stored_before_it_has_ended() {
     // Block the backup first when only its archive is in the store, and then when its manifest is
     // there too.
     for files in [1, 2] {
-        let injection = Injection::new(Fault::Slow, 1000);
-        let service = service_with(&etcd, &store, &injection).await;
+        let injection = FaultInjection::new(Fault::Slow, 1000);
+        let service = service_with_fault(&etcd, &store, &injection).await;
         let (id, result) =
             Box::pin(start_until_request(&service, &injection, files)).await;
         assert_eq!(files_of(&service, &store, &id).len(), files);
@@ -347,13 +356,13 @@ async fn a_backup_is_not_listed_as_stored_before_it_has_ended() {
         let listed = service.backups.backup_list().await.unwrap().backups;
         let states: Vec<_> = listed.iter().map(|backup| backup.state).collect();
         assert_eq!(states, [etcd_api::backups::BackupState::Running]);
-        assert_eq!(service.ids(), [""; 0]);
+        assert_eq!(service.backup_ids(), [""; 0]);
 
-        injection.is_released.cancel();
+        injection.request_released.cancel();
         Box::pin(result).await.unwrap();
-        assert_eq!(service.ids(), [id.as_str()]);
+        assert_eq!(service.backup_ids(), [id.as_str()]);
         service.backups.repository.list().await.unwrap();
-        assert_eq!(service.ids(), [id.as_str()]);
+        assert_eq!(service.backup_ids(), [id.as_str()]);
         service.backups.delete(&id).await.unwrap();
     }
 }
@@ -361,8 +370,8 @@ async fn a_backup_is_not_listed_as_stored_before_it_has_ended() {
 #[tokio::test]
 async fn an_archive_that_arrives_after_its_cancellation_is_deleted() {
     let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
-    let injection = Injection::new(Fault::Slow, 1000);
-    let service = service_with(&etcd, &store, &injection).await;
+    let injection = FaultInjection::new(Fault::Slow, 1000);
+    let service = service_with_fault(&etcd, &store, &injection).await;
     let (id, result) = Box::pin(start_until_request(&service, &injection, 0)).await;
     let mut deletion = Box::pin(service.backups.delete(&id));
     assert!((&mut deletion).now_or_never().is_none());
@@ -370,8 +379,8 @@ async fn an_archive_that_arrives_after_its_cancellation_is_deleted() {
     deletion.await.unwrap();
     assert!(matches!(Box::pin(result).await, Err(BackupError::Canceled)));
 
-    injection.is_released.cancel();
-    timeout(MINUTE, injection.is_done.cancelled())
+    injection.request_released.cancel();
+    timeout(MINUTE, injection.request_done.cancelled())
         .await
         .unwrap();
     wait_until("the deletion", || {
@@ -384,8 +393,8 @@ async fn an_archive_that_arrives_after_its_cancellation_is_deleted() {
 #[tokio::test]
 async fn a_client_that_follows_a_cancelled_backup_learns_why_it_is_gone() {
     let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
-    let injection = Injection::new(Fault::Slow, 1000);
-    let service = service_with(&etcd, &store, &injection).await;
+    let injection = FaultInjection::new(Fault::Slow, 1000);
+    let service = service_with_fault(&etcd, &store, &injection).await;
     let (id, _) = Box::pin(start_until_request(&service, &injection, 0)).await;
     Box::pin(cancel(&service, &id, &injection)).await;
     let error = Box::pin(service.backups.show(&id)).await.unwrap_err();
@@ -406,16 +415,20 @@ async fn a_store_that_refuses_a_backup_loses_only_what_has_expired_and_is_not_pi
         (Fault::FileSystem(28), true),
     ] {
         let store = tempfile::tempdir().unwrap();
-        let injection = Injection::new(fault, 1000);
-        let service = service_with(&etcd, &store, &injection).await;
-        let old = super::full_store::fill(&service).await;
+        let injection = FaultInjection::new(fault, 1000);
+        let service = service_with_fault(&etcd, &store, &injection).await;
+        let old = super::full_store::write_five_backups(&service).await;
         service.backups.repository.pin_restore_source(&old[0]);
         service.backups.repository.ensure_listed().await.unwrap();
         // The next request writes the archive.
         injection.requests.store(1000, Ordering::Relaxed);
         let running = service.backups.full.submit(BackupRequest::regular("alice"));
         assert!(running.unwrap().result().await.is_err());
-        assert_eq!(service.ids(), [&old[..1], &old[3..]].concat(), "{fault:?}");
+        assert_eq!(
+            service.backup_ids(),
+            [&old[..1], &old[3..]].concat(),
+            "{fault:?}"
+        );
         assert_eq!(
             service.backups.warnings()[0].contains("`backup delete ID`"),
             is_full,
@@ -427,11 +440,11 @@ async fn a_store_that_refuses_a_backup_loses_only_what_has_expired_and_is_not_pi
 #[tokio::test]
 async fn a_pin_that_the_store_refuses_is_held_until_its_file_is_written() {
     let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
-    let injection = Injection::new(Fault::Full, 1000);
-    let service = service_with(&etcd, &store, &injection).await;
+    let injection = FaultInjection::new(Fault::Full, 1000);
+    let service = service_with_fault(&etcd, &store, &injection).await;
     let (repository, old) = (
         &service.backups.repository,
-        super::full_store::fill(&service).await,
+        super::full_store::write_five_backups(&service).await,
     );
     repository.ensure_listed().await.unwrap();
     repository.pin_restore_source(&old[0]);
@@ -441,7 +454,7 @@ async fn a_pin_that_the_store_refuses_is_held_until_its_file_is_written() {
     assert_eq!(files_of(&service, &store, &old[0]).len(), 2);
 
     repository.sync_pin_files(Job::default()).await.unwrap();
-    let next = Service::new(&etcd, &store, 2 * 60 * MINUTE).await;
+    let next = TestService::new(&etcd, &store, 2 * 60 * MINUTE).await;
     let without_state = &next.backups;
     without_state.repository.list().await.unwrap();
     assert!(without_state.repository.pins().has_backup(&old[0]));
@@ -452,8 +465,8 @@ async fn a_pin_that_the_store_refuses_is_held_until_its_file_is_written() {
 #[tokio::test]
 async fn a_listing_needs_no_request_for_each_backup_or_pin() {
     let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
-    let injection = Injection::new(Fault::Refused, usize::MAX);
-    let service = service_with(&etcd, &store, &injection).await;
+    let injection = FaultInjection::new(Fault::Refused, usize::MAX);
+    let service = service_with_fault(&etcd, &store, &injection).await;
     let first = back_up(&service).await;
     let cluster = files_of(&service, &store, &first.id)[0]
         .ancestors()
@@ -488,34 +501,40 @@ async fn a_listing_needs_no_request_for_each_backup_or_pin() {
 
     injection.requests.store(0, Ordering::Relaxed);
     repository.list().await.unwrap();
-    assert_eq!(repository.pins().listed(&repository.catalog()).len(), 9_999);
+    assert_eq!(
+        repository
+            .pins()
+            .for_listed_backups(&repository.catalog())
+            .len(),
+        9_999
+    );
     assert!(injection.requests.load(Ordering::Relaxed) <= 2);
 }
 
 #[tokio::test]
 async fn a_backup_of_the_default_schedule_gives_way_without_a_failure() {
     let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
-    let injection = Injection::new(Fault::Slow, 0);
-    let service = service_with(&etcd, &store, &injection).await;
+    let injection = FaultInjection::new(Fault::Slow, 0);
+    let service = service_with_fault(&etcd, &store, &injection).await;
     let full = &service.backups.full;
     let scheduled = BackupRequest {
         trigger: etcd_backup::catalog::Trigger::DefaultSchedule,
         ..request()
     };
     let scheduled = full.submit(scheduled).unwrap();
-    timeout(MINUTE, injection.is_reached.cancelled())
+    timeout(MINUTE, injection.fault_reached.cancelled())
         .await
         .unwrap();
 
     let mut requested = Box::pin(full.submit_when_idle(request()));
     assert!((&mut requested).now_or_never().is_none());
-    injection.is_released.cancel();
+    injection.request_released.cancel();
     let requested = requested.await.unwrap().result().await.unwrap();
     assert!(matches!(
         scheduled.result().await,
         Err(BackupError::Canceled)
     ));
-    assert_eq!(service.ids(), [requested.manifest.id]);
+    assert_eq!(service.backup_ids(), [requested.manifest.id]);
     let events = service.backups.host.events();
     assert!(
         !events
@@ -528,7 +547,7 @@ async fn a_backup_of_the_default_schedule_gives_way_without_a_failure() {
 #[tokio::test]
 async fn an_upload_that_cannot_be_read_back_stays_but_does_not_count_as_saved() {
     let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
-    let first = Service::new(&etcd, &store, Duration::ZERO).await;
+    let first = TestService::new(&etcd, &store, Duration::ZERO).await;
     let source = back_up(&first).await;
     let archive = first
         .backups
@@ -541,8 +560,8 @@ async fn an_upload_that_cannot_be_read_back_stays_but_does_not_count_as_saved() 
 
     // Request 3 reads the upload back. It follows the writes of the archive and the manifest, and
     // the listing that confirms both files.
-    let injection = Injection::new(Fault::Refused, 3);
-    let service = service_with(&etcd, &store, &injection).await;
+    let injection = FaultInjection::new(Fault::Refused, 3);
+    let service = service_with_fault(&etcd, &store, &injection).await;
     // An upload without an encryption key needs a listing of the store. Do that listing now, past
     // the fault, so that its requests are not counted.
     injection.requests.store(4, Ordering::Relaxed);
@@ -563,7 +582,7 @@ async fn an_upload_that_cannot_be_read_back_stays_but_does_not_count_as_saved() 
     repository.list().await.unwrap();
     let catalog = repository.catalog();
     let [_, kept] = &catalog.listing().backups[..] else {
-        panic!("{:?}", service.ids());
+        panic!("{:?}", service.backup_ids());
     };
     let checked = repository.check(&kept.manifest, &Job::default()).await;
     drop(checked.unwrap());
@@ -574,8 +593,8 @@ async fn a_repeated_upload_replaces_its_unread_copy() {
     let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
     // Request 3 reads the upload back. It follows the writes of the archive and the manifest, and
     // the listing that confirms both files.
-    let injection = Injection::new(Fault::Refused, 3);
-    let service = service_with(&etcd, &store, &injection).await;
+    let injection = FaultInjection::new(Fault::Refused, 3);
+    let service = service_with_fault(&etcd, &store, &injection).await;
     // An upload without an encryption key needs a listing of the store. Do that listing now, past
     // the fault, so that its requests are not counted.
     injection.requests.store(4, Ordering::Relaxed);
@@ -592,7 +611,7 @@ async fn a_repeated_upload_replaces_its_unread_copy() {
         let volume = samples::volume_upload(ClusterId(cluster_id), None);
         let saved = service.backups.store_volume(volume, upload).await;
         assert_eq!(saved.is_ok(), is_readable, "{saved:?}");
-        service.ids().pop().unwrap()
+        service.backup_ids().pop().unwrap()
     };
 
     let other_cluster_backup = receive(2, false).await;
@@ -603,40 +622,40 @@ async fn a_repeated_upload_replaces_its_unread_copy() {
         let newest = receive(1, is_readable).await;
         assert_ne!(newest, ids[2]);
         ids[2] = newest;
-        assert_eq!(service.ids(), ids);
+        assert_eq!(service.backup_ids(), ids);
     }
     // An earlier upload that was read back successfully is not replaced.
     ids.push(receive(1, true).await);
     service.backups.repository.list().await.unwrap();
-    assert_eq!(service.ids(), ids);
+    assert_eq!(service.backup_ids(), ids);
 }
 
 #[tokio::test]
 async fn a_backup_is_cancelled_before_its_task_has_run() {
     let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
-    let injection = Injection::new(Fault::Refused, usize::MAX);
-    let service = service_with(&etcd, &store, &injection).await;
+    let injection = FaultInjection::new(Fault::Refused, usize::MAX);
+    let service = service_with_fault(&etcd, &store, &injection).await;
     let running = service.backups.full.submit(request()).unwrap();
     service.backups.delete(&running.backup.id).await.unwrap();
     assert!(matches!(running.result().await, Err(BackupError::Canceled)));
     assert_eq!(injection.requests.load(Ordering::Relaxed), 0);
     let next = back_up(&service).await;
-    assert_eq!(service.ids(), [next.id]);
+    assert_eq!(service.backup_ids(), [next.id]);
 }
 
 #[tokio::test]
 async fn a_listing_that_hangs_does_not_hold_up_the_next_store() {
     let etcd = Etcd::start("ours").await;
     let [former, next] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let injection = Injection::new(Fault::Hangs, 0);
-    let mut service = service_with(&etcd, &former, &injection).await;
+    let injection = FaultInjection::new(Fault::Hangs, 0);
+    let mut service = service_with_fault(&etcd, &former, &injection).await;
     let repository = Arc::clone(&service.backups.repository);
     let listing = tokio::spawn(async move { repository.list().await });
-    timeout(MINUTE, injection.is_reached.cancelled())
+    timeout(MINUTE, injection.fault_reached.cancelled())
         .await
         .unwrap();
 
-    service.options.backup.store = url(&next);
+    service.options.backup.store = file_url(&next);
     service
         .backups
         .reconfigure(&service.options.backup, &Default::default())

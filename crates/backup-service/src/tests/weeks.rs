@@ -18,7 +18,7 @@ use etcd_backup::catalog::Warning;
 use futures_util::FutureExt;
 
 use self::sandboxes::{BackupFile, Outage};
-use self::world::{DAY, HOUR, StoreKind, World};
+use self::world::{DAY, HOUR, Simulation, StoreKind};
 use super::*;
 
 /// The key prefixes that a simulated accident deletes, each with its number of keys. Six of the ten
@@ -107,7 +107,7 @@ fn run_seeds(store: StoreKind, episodes: &[Episode]) {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
-        runtime.unwrap().block_on(Box::pin(live_for_weeks(
+        runtime.unwrap().block_on(Box::pin(simulate_weeks(
             seed,
             store,
             episodes.to_vec(),
@@ -115,21 +115,21 @@ fn run_seeds(store: StoreKind, episodes: &[Episode]) {
     }
 }
 
-async fn live_for_weeks(seed: u64, store: StoreKind, mut episodes: Vec<Episode>) {
-    let mut simulation = Box::pin(World::start(seed, store)).await;
-    simulation.random.shuffle(&mut episodes);
+async fn simulate_weeks(seed: u64, store: StoreKind, mut episodes: Vec<Episode>) {
+    let mut simulation = Box::pin(Simulation::start(seed, store)).await;
+    simulation.rng.shuffle(&mut episodes);
     for episode in episodes {
         eprintln!(
             "{store:?}, seed {seed}, hour {}: {episode:?}",
-            simulation.age().as_secs() / 3600
+            simulation.elapsed().as_secs() / 3600
         );
         simulation.write_all_keys().await;
         simulation.pass_time(5 * HOUR).await;
-        Box::pin(simulation.play(episode)).await;
-        if simulation.random.u8(..3) == 0 {
+        Box::pin(simulation.run_episode(episode)).await;
+        if simulation.rng.u8(..3) == 0 {
             simulation.restart_scheduler().await;
         }
-        let hours = simulation.random.u32(5..24);
+        let hours = simulation.rng.u32(5..24);
         simulation.pass_time(hours * HOUR).await;
     }
 
@@ -144,7 +144,7 @@ async fn live_for_weeks(seed: u64, store: StoreKind, mut episodes: Vec<Episode>)
     let pins = backups
         .repository
         .pins()
-        .listed(&backups.repository.catalog());
+        .for_listed_backups(&backups.repository.catalog());
     assert_eq!(
         pins.is_empty(),
         store == StoreKind::DefaultInSandbox,
@@ -159,7 +159,14 @@ async fn live_for_weeks(seed: u64, store: StoreKind, mut episodes: Vec<Episode>)
     }
     let catalog = simulation.backups().repository.catalog();
     let segments: usize = catalog.listing().segments.values().map(Vec::len).sum();
-    assert_eq!(simulation.backups().repository.pins().listed(&catalog), []);
+    assert_eq!(
+        simulation
+            .backups()
+            .repository
+            .pins()
+            .for_listed_backups(&catalog),
+        []
+    );
     assert!(
         catalog.listing().backups.len() <= 8,
         "{:#?}",
@@ -168,65 +175,65 @@ async fn live_for_weeks(seed: u64, store: StoreKind, mut episodes: Vec<Episode>)
     assert!(segments <= 6, "{segments} segments");
 }
 
-impl World {
-    async fn play(&mut self, episode: Episode) {
+impl Simulation {
+    async fn run_episode(&mut self, episode: Episode) {
         let [(shop, _), (billing, _)] = PREFIXES;
         match episode {
             Episode::Upgrade => self.upgrade().await,
             Episode::RestoreEachPrefixAfterLoss => {
                 let advised_source = self.lose_keys().await;
-                self.restore(&advised_source, shop).await;
+                self.restore_prefix(&advised_source, shop).await;
                 self.pass_time(5 * HOUR).await;
                 self.pass_time(5 * HOUR).await;
-                self.restore(&advised_source, billing).await;
+                self.restore_prefix(&advised_source, billing).await;
             }
             Episode::RestoreAllKeysAfterLoss => {
                 let advised_source = self.lose_keys().await;
-                self.restore(&advised_source, "").await;
+                self.restore_prefix(&advised_source, "").await;
             }
             Episode::IgnoreLossForDays => {
                 let advised_source = self.lose_keys().await;
                 for _ in 0..2 {
-                    self.put("/bulk/counter", &self.age().as_secs().to_string())
+                    self.put("/bulk/counter", &self.elapsed().as_secs().to_string())
                         .await;
                     self.pass_time(2 * DAY).await;
                 }
-                self.restore(&advised_source, "/app/").await;
+                self.restore_prefix(&advised_source, "/app/").await;
             }
             Episode::RestoreFromOldBackup => {
                 let source = self.newest_backup();
-                self.restore(&source, shop).await;
+                self.restore_prefix(&source, shop).await;
                 for _ in 0..3 {
                     self.write_all_keys().await;
                     self.pass_time(7 * HOUR).await;
                 }
-                self.restore(&source, billing).await;
+                self.restore_prefix(&source, billing).await;
             }
             Episode::RestoreOverSlowLine => {
-                let (source, began) = (self.newest_backup(), self.age());
-                self.line.set_slow(true);
-                self.restore(&source, shop).await;
-                self.line.set_slow(false);
-                assert!(self.age() - began > 6 * MINUTE, "the line was not slow");
+                let (source, began) = (self.newest_backup(), self.elapsed());
+                self.relay.set_slow(true);
+                self.restore_prefix(&source, shop).await;
+                self.relay.set_slow(false);
+                assert!(self.elapsed() - began > 6 * MINUTE, "the line was not slow");
             }
             Episode::FreeSpaceAfterCrash => {
-                self.crash_member_under_backup().await;
-                self.free_space().await;
+                self.crash_member_during_backup().await;
+                self.compact_history().await;
             }
             Episode::RestoreAfterCrash => {
                 let source = self.newest_backup();
-                self.crash_member_under_backup().await;
-                self.restore(&source, billing).await;
+                self.crash_member_during_backup().await;
+                self.restore_prefix(&source, billing).await;
             }
             Episode::SlowStore => {
                 let source = self.newest_backup();
-                self.store.set_slow(true);
-                self.restore(&source, shop).await;
+                self.store_faults.set_slow(true);
+                self.restore_prefix(&source, shop).await;
                 self.restart_scheduler().await;
                 self.pass_time(5 * HOUR).await;
-                self.store.set_slow(false);
+                self.store_faults.set_slow(false);
             }
-            Episode::FullStore => self.outlast_full_store().await,
+            Episode::FullStore => self.recover_from_full_store().await,
             Episode::RestartDuringRestore => {
                 let source = self.newest_backup();
                 self.begin_restore(&source, shop).await;
@@ -237,7 +244,7 @@ impl World {
                 let saved = Box::pin(self.save_retained_volume()).await;
                 // Without a pin, the safety backup of this restore would displace the backup of the
                 // retained volume.
-                self.restore(&self.newest_backup(), shop).await;
+                self.restore_prefix(&self.newest_backup(), shop).await;
                 self.restart_scheduler().await;
                 self.pass_time(2 * DAY).await;
                 self.release_volume(&saved);
@@ -245,9 +252,9 @@ impl World {
             Episode::RestoreCluster => {
                 self.restore_cluster(&self.newest_backup()).await;
             }
-            Episode::RunOfRestores => Box::pin(self.restore_again_and_again()).await,
+            Episode::RunOfRestores => Box::pin(self.restore_repeatedly()).await,
             Episode::FailingFile(file, outage) => {
-                Box::pin(self.move_while_file_fails(file, outage)).await
+                Box::pin(self.change_sandbox_while_file_fails(file, outage)).await
             }
             Episode::RestoreClusterAfterLoss => {
                 let advised_source = self.lose_keys().await;
@@ -256,32 +263,32 @@ impl World {
             Episode::LoseState => {
                 Box::pin(self.save_retained_volume()).await;
                 let source = self.newest_backup();
-                self.restore(&source, shop).await;
+                self.restore_prefix(&source, shop).await;
                 self.lose_state().await;
                 self.pass_time(5 * HOUR).await;
                 self.restart_scheduler().await;
                 self.pass_time(5 * HOUR).await;
-                self.restore(&source, billing).await;
+                self.restore_prefix(&source, billing).await;
             }
             Episode::OlderState => {
                 let older = self.copy_state().await;
                 Box::pin(self.save_retained_volume()).await;
                 let source = self.newest_backup();
-                self.restore(&source, shop).await;
-                Box::pin(self.return_to_state(older)).await;
+                self.restore_prefix(&source, shop).await;
+                Box::pin(self.roll_back_state(older)).await;
                 // Without a pin, the safety backup of this restore would displace the backup of the
                 // retained volume.
-                self.restore(&self.newest_backup(), billing).await;
+                self.restore_prefix(&self.newest_backup(), billing).await;
                 self.pass_time(5 * HOUR).await;
             }
             Episode::DamagedUploads => {
                 let good = self.newest_backup();
-                self.are_uploads_damaged = true;
+                self.reports_backups_damaged = true;
                 self.expect_kept(&good, 11 * HOUR, "no later backup is good");
                 for _ in 0..2 {
                     self.pass_time(5 * HOUR).await;
                 }
-                self.are_uploads_damaged = false;
+                self.reports_backups_damaged = false;
                 self.forget_expectation("no later backup is good");
             }
             Episode::StoreLooksEmpty => {
@@ -293,7 +300,7 @@ impl World {
     async fn lose_keys_while_store_looks_empty(&mut self) {
         self.settle().await;
         let (backups, good) = (self.backups(), self.newest_backup());
-        self.store.hide_until(Some(good.clone()));
+        self.store_faults.hide_backups_up_to(Some(good.clone()));
         self.retry("a listing", async || backups.repository.list().await)
             .await;
         assert!(
@@ -308,14 +315,14 @@ impl World {
             advance(5 * HOUR).await;
             self.settle().await;
         }
-        self.store.hide_until(None);
+        self.store_faults.hide_backups_up_to(None);
         self.expect_kept(&good, 9 * HOUR, "no later backup has its keys");
         let advised_source = self.lose_keys().await;
-        self.restore(&advised_source, "").await;
+        self.restore_prefix(&advised_source, "").await;
     }
 
     async fn write_all_keys(&mut self) {
-        let value = self.age().as_secs().to_string();
+        let value = self.elapsed().as_secs().to_string();
         for (prefix, count) in PREFIXES {
             for number in 0..count {
                 self.put(&format!("{prefix}{number}"), &value).await;
@@ -367,7 +374,7 @@ impl World {
             })
     }
 
-    async fn restore(&mut self, source: &str, prefix: &str) {
+    async fn restore_prefix(&mut self, source: &str, prefix: &str) {
         self.begin_restore(source, prefix).await;
         self.finish_restore(source, prefix).await;
     }
@@ -405,7 +412,7 @@ impl World {
         for (key_prefix, count) in PREFIXES {
             if key_prefix.starts_with(prefix) {
                 assert_eq!(
-                    self.count(key_prefix).await,
+                    self.count_keys(key_prefix).await,
                     count,
                     "{key_prefix} from {source}"
                 );
@@ -419,7 +426,7 @@ impl World {
         );
     }
 
-    async fn crash_member_under_backup(&mut self) {
+    async fn crash_member_during_backup(&mut self) {
         let backups = self.backups();
         let state = || backups.full.attempt().map(|backup| backup.state);
         let is_copying = || {
@@ -430,14 +437,14 @@ impl World {
         // Try several times, because the rest of the snapshot may already be in the socket buffers,
         // so that the backup succeeds despite the crash.
         for _ in 0..5 {
-            self.line.set_slow(true);
+            self.relay.set_slow(true);
             self.run_until("a snapshot", || {
                 let _ = backups.create("alice", None).now_or_never();
                 is_copying()
             })
             .await;
             self.crash_member().await;
-            self.line.set_slow(false);
+            self.relay.set_slow(false);
             self.run_until("the end of the backup", || {
                 state() != Some(BackupState::Running)
             })
@@ -451,7 +458,7 @@ impl World {
 
     /// Compacts all of etcd's history, including revisions that the continuous backup may not have
     /// recorded yet after the crash.
-    async fn free_space(&mut self) {
+    async fn compact_history(&mut self) {
         let member = &self.etcd().client;
         self.retry("a compaction", async || {
             let revision = member.linearizable_read().await?;
@@ -465,11 +472,11 @@ impl World {
 
     /// Lets the store run full. The operator frees space by deleting a pinned backup, after which
     /// scheduled backups must resume.
-    async fn outlast_full_store(&mut self) {
+    async fn recover_from_full_store(&mut self) {
         let source = self.newest_backup();
-        self.restore(&source, PREFIXES[0].0).await;
+        self.restore_prefix(&source, PREFIXES[0].0).await;
         self.settle().await;
-        self.store.set_full(true);
+        self.store_faults.set_full(true);
         self.pass_time(5 * HOUR).await;
         let backups = self.backups();
         assert!(
@@ -480,8 +487,8 @@ impl World {
                 .any(|warning| matches!(warning, Warning::Failed(_)))
         );
         self.run(backups.delete(&source)).await.unwrap();
-        self.forget(&source);
-        self.store.set_full(false);
+        self.stop_expecting_backup(&source);
+        self.store_faults.set_full(false);
         self.pass_time(2 * HOUR).await;
         assert!(self.newest_backup() > source);
     }

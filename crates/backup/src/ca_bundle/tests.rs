@@ -15,7 +15,7 @@ use crate::Store;
 
 /// Returns the parameters of a self-signed certificate with the CA flag set, as `openssl req -x509`
 /// creates it.
-fn self_signed(host: &str) -> CertificateParams {
+fn self_signed_params(host: &str) -> CertificateParams {
     let mut params = CertificateParams::new([host.to_owned()]).unwrap();
     params.distinguished_name.push(DnType::CommonName, host);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -24,7 +24,11 @@ fn self_signed(host: &str) -> CertificateParams {
 
 /// Writes an object to a mock S3 server that presents `certificate` and accepts every request. The
 /// client has `bundle` as its `AWS_CA_BUNDLE`. Returns the error message, or "ok".
-async fn write(certificate: &Certificate, key: &KeyPair, bundle: &str) -> String {
+async fn write_to_mock_s3(
+    certificate: &Certificate,
+    key: &KeyPair,
+    bundle: &str,
+) -> String {
     let config =
         ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
             .with_safe_default_protocol_versions()
@@ -69,13 +73,17 @@ async fn write(certificate: &Certificate, key: &KeyPair, bundle: &str) -> String
 #[tokio::test]
 async fn a_listed_certificate_or_ca_is_trusted_for_its_names_and_dates() {
     let key = KeyPair::generate().unwrap();
-    let self_signed_certificate = self_signed("127.0.0.1").self_signed(&key).unwrap();
-    let other_host = self_signed("s3.example").self_signed(&key).unwrap();
-    let mut expired = self_signed("127.0.0.1");
+    let self_signed_certificate =
+        self_signed_params("127.0.0.1").self_signed(&key).unwrap();
+    let other_host = self_signed_params("s3.example").self_signed(&key).unwrap();
+    let mut expired = self_signed_params("127.0.0.1");
     expired.not_after = date_time_ymd(2020, 1, 1);
     let expired = expired.self_signed(&key).unwrap();
 
-    let (ca, ca_key) = (self_signed("ca.example"), KeyPair::generate().unwrap());
+    let (ca, ca_key) = (
+        self_signed_params("ca.example"),
+        KeyPair::generate().unwrap(),
+    );
     let ca_file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&ca_file, ca.self_signed(&ca_key).unwrap().pem()).unwrap();
     let ca_file = ca_file.path().display().to_string();
@@ -111,7 +119,7 @@ async fn a_listed_certificate_or_ca_is_trusted_for_its_names_and_dates() {
     // seconds.
     let results = cases
         .iter()
-        .map(|(certificate, bundle, _)| write(certificate, &key, bundle));
+        .map(|(certificate, bundle, _)| write_to_mock_s3(certificate, &key, bundle));
     let results = futures_util::future::join_all(results).await;
     for (number, (result, (_, _, expected))) in results.iter().zip(&cases).enumerate() {
         let is_expected = if *expected == "ok" {

@@ -55,8 +55,8 @@ pub(super) struct TimelineSpan {
     pub(super) id: TimelineId,
     /// The timeline's history entry. `None` if only releases before 1.2.0 have run the timeline.
     pub(super) info: Option<TimelineInfo>,
-    first_ms: u64,
-    last_ms: u64,
+    first_seen_ms: u64,
+    last_seen_ms: u64,
     /// Whether the timeline has a regular backup with the service's data, and not only backups of
     /// an empty cluster that replaced a lost one.
     continues_data: bool,
@@ -72,13 +72,13 @@ impl TimelineSpan {
     pub(super) fn started_ms(&self) -> u64 {
         self.info
             .as_ref()
-            .map_or(self.first_ms, |info| info.started_ms)
+            .map_or(self.first_seen_ms, |info| info.started_ms)
     }
 
     fn installed_ms(&self) -> u64 {
         self.info
             .as_ref()
-            .map_or(self.first_ms, |info| info.installed_ms)
+            .map_or(self.first_seen_ms, |info| info.installed_ms)
     }
 
     fn parent(&self) -> Option<&TimelineId> {
@@ -88,10 +88,10 @@ impl TimelineSpan {
         }
     }
 
-    fn include(&mut self, at_ms: u64, now_ms: u64) {
+    fn extend_to(&mut self, at_ms: u64, now_ms: u64) {
         if !is_future_dated(at_ms, now_ms) {
-            self.first_ms = self.first_ms.min(at_ms);
-            self.last_ms = self.last_ms.max(at_ms);
+            self.first_seen_ms = self.first_seen_ms.min(at_ms);
+            self.last_seen_ms = self.last_seen_ms.max(at_ms);
         }
     }
 }
@@ -103,8 +103,8 @@ fn span_of<'a>(
     spans.entry(id.clone()).or_insert_with(|| TimelineSpan {
         id: id.clone(),
         info: None,
-        first_ms: u64::MAX,
-        last_ms: 0,
+        first_seen_ms: u64::MAX,
+        last_seen_ms: 0,
         continues_data: false,
     })
 }
@@ -131,12 +131,12 @@ pub(super) fn spans(
         // Only regular backups show that the cluster was running. A safety backup may be uploaded
         // after its cluster has been replaced.
         if entry.kind == BackupKind::Regular {
-            span.include(entry.manifest.begun_at_ms, now_ms);
+            span.extend_to(entry.manifest.begun_at_ms, now_ms);
         }
     }
     for (id, segments) in listing.segments.iter() {
         for segment in segments.first().into_iter().chain(segments.last()) {
-            span_of(&mut spans, id).include(segment.until_ms, now_ms);
+            span_of(&mut spans, id).extend_to(segment.until_ms, now_ms);
         }
     }
     if let Some(Cluster {
@@ -206,14 +206,14 @@ impl Catalog {
     /// Returns the history entry of a timeline, or `None` if the timeline is unknown or has no
     /// entry.
     #[must_use]
-    pub fn info(&self, timeline: &str) -> Option<&TimelineInfo> {
+    pub fn timeline_info(&self, timeline: &str) -> Option<&TimelineInfo> {
         self.timelines.get(timeline)?.info.as_ref()
     }
 
     /// The history entry of the current cluster.
     #[must_use]
-    pub fn current(&self) -> Option<&TimelineInfo> {
-        self.info(&self.service.cluster.as_ref()?.id)
+    pub fn current_timeline(&self) -> Option<&TimelineInfo> {
+        self.timeline_info(&self.service.cluster.as_ref()?.id)
     }
 
     /// Returns the history entry of the current cluster if it still has to be appended to
@@ -223,7 +223,7 @@ impl Catalog {
     /// may have lost its state, and the manifests may already have the entry.
     #[must_use]
     pub fn pending_history_entry(&self) -> Option<&TimelineInfo> {
-        let current = self.current()?;
+        let current = self.current_timeline()?;
         let must_be_appended = match self.service.history.last() {
             Some(last) => last.id != current.id,
             None => self.listing.has_backups_listed,
@@ -243,44 +243,46 @@ impl Catalog {
     /// manifests have the ID.
     #[must_use]
     pub fn installation(&self) -> Option<&TimelineId> {
-        let own = self.current().or(self.service.history.last())?;
+        let own = self.current_timeline().or(self.service.history.last())?;
         self.listing.has_backups_listed.then_some(&own.installation)
     }
 
     /// Whether a timeline belongs to this installation.
     #[must_use]
-    pub fn is_own(&self, timeline: &str) -> bool {
-        let own = self.current().or(self.service.history.last());
-        own.zip(self.info(timeline))
+    pub fn is_own_timeline(&self, timeline: &str) -> bool {
+        let own = self.current_timeline().or(self.service.history.last());
+        own.zip(self.timeline_info(timeline))
             .is_some_and(|(own, other)| own.installation == other.installation)
     }
 
-    pub(super) fn is_restored(&self) -> bool {
-        self.current()
+    pub(super) fn is_cluster_restored(&self) -> bool {
+        self.current_timeline()
             .is_some_and(|info| info.origin != Origin::Empty)
     }
 
     /// Whether this installation has no data worth restoring yet: its cluster was not restored from
     /// a backup, and it has no regular backup that is free of suspected data loss.
     #[must_use]
-    pub fn is_new(&self) -> bool {
-        !self.is_restored()
+    pub fn is_new_installation(&self) -> bool {
+        !self.is_cluster_restored()
             && !self.listing.backups.iter().any(|entry| {
                 entry.kind == BackupKind::Regular
                     && entry.manifest.doubt.is_none()
-                    && self.is_own(&entry.manifest.cluster_id)
+                    && self.is_own_timeline(&entry.manifest.cluster_id)
             })
     }
 
     /// Whether another installation would look like the successor of this one: it has restored a
     /// backup, and nothing in the store shows that our cluster has run since then.
     pub(super) fn has_apparent_successor(&self) -> bool {
-        let current = self.current().and_then(|info| self.timelines.get(&info.id));
+        let current = self
+            .current_timeline()
+            .and_then(|info| self.timelines.get(&info.id));
         current.is_some_and(|current| {
             self.timelines.values().any(|other| {
-                !self.is_own(&other.id)
+                !self.is_own_timeline(&other.id)
                     && other.parent().is_some()
-                    && (current.last_ms..self.now_ms).contains(&other.started_ms())
+                    && (current.last_seen_ms..self.now_ms).contains(&other.started_ms())
             })
         })
     }
@@ -289,7 +291,7 @@ impl Catalog {
         let mut candidates: Vec<_> = self
             .timelines
             .values()
-            .filter(|span| span.continues_data && !self.is_own(&span.id))
+            .filter(|span| span.continues_data && !self.is_own_timeline(&span.id))
             .collect();
         candidates.sort_by_key(|span| span.started_ms());
         let mut last_by_installation: BTreeMap<_, _> = candidates
@@ -298,14 +300,14 @@ impl Catalog {
             .collect();
         let span = *last_by_installation
             .values()
-            .max_by_key(|span| span.last_ms)?;
+            .max_by_key(|span| span.last_seen_ms)?;
         last_by_installation.remove(span.installation());
         let first = candidates
             .iter()
             .find(|other| other.installation() == span.installation())?;
         let concurrent = last_by_installation
             .into_values()
-            .filter(|other| other.last_ms > first.started_ms())
+            .filter(|other| other.last_seen_ms > first.started_ms())
             .collect();
         // If all backups of the installation's last cluster are damaged, an earlier cluster of that
         // installation has the newest usable data.
@@ -323,11 +325,13 @@ impl Catalog {
     /// which a requested time or revision is looked up, in order of preference.
     pub(super) fn lineage(&self) -> Vec<Ancestor<'_>> {
         let mut lineage = Vec::new();
-        self.extend(&mut lineage, Relation::Recorded, u64::MAX, &|span| {
-            self.is_own(&span.id) || self.manages(&span.id)
+        self.extend_lineage(&mut lineage, Relation::Recorded, u64::MAX, &|span| {
+            self.is_own_timeline(&span.id) || self.retention_applies_to(&span.id)
         });
-        let started_ms = self.current().map_or(u64::MAX, |info| info.started_ms);
-        if self.is_new()
+        let started_ms = self
+            .current_timeline()
+            .map_or(u64::MAX, |info| info.started_ms);
+        if self.is_new_installation()
             && let Some(predecessor) = self.predecessor()
         {
             let mut installations = vec![predecessor.span.installation()];
@@ -339,9 +343,12 @@ impl Catalog {
                         .map(|span| span.installation()),
                 );
             }
-            self.extend(&mut lineage, Relation::Predecessor, started_ms, &|span| {
-                installations.contains(&span.installation())
-            });
+            self.extend_lineage(
+                &mut lineage,
+                Relation::Predecessor,
+                started_ms,
+                &|span| installations.contains(&span.installation()),
+            );
         }
         // Add the installations that each timeline was restored from, transitively. The loop
         // terminates because no timeline is added twice.
@@ -353,9 +360,12 @@ impl Catalog {
         }) = lineage.get(next)
         {
             if let Some(parent) = child.parent().and_then(|id| self.timelines.get(id)) {
-                self.extend(&mut lineage, relation, child.started_ms(), &|span| {
-                    span.installation() == parent.installation()
-                });
+                self.extend_lineage(
+                    &mut lineage,
+                    relation,
+                    child.started_ms(),
+                    &|span| span.installation() == parent.installation(),
+                );
             }
             next += 1;
         }
@@ -363,7 +373,7 @@ impl Catalog {
             .iter()
             .filter_map(|ancestor| Some(ancestor.span.info.as_ref()?.installed_ms))
             .min();
-        self.extend(
+        self.extend_lineage(
             &mut lineage,
             Relation::Unknown,
             oldest_ms.unwrap_or(started_ms),
@@ -372,7 +382,7 @@ impl Catalog {
         lineage
     }
 
-    fn extend<'a>(
+    fn extend_lineage<'a>(
         &'a self,
         lineage: &mut Vec<Ancestor<'a>>,
         relation: Relation,
@@ -416,15 +426,17 @@ impl Catalog {
     /// Returns the timelines of this installation's past that the continuous backup has recorded,
     /// newest first. Each comes with the time up to which its changes belong to that past.
     #[must_use]
-    pub fn recorded_past(&self) -> Vec<(&TimelineId, u64)> {
+    pub fn recorded_ancestors(&self) -> Vec<(&TimelineId, u64)> {
         let ancestors = self
             .lineage()
             .into_iter()
             .map(|ancestor| (&ancestor.span.id, ancestor.until_ms));
-        ancestors.filter(|(id, _)| self.is_continuous(id)).collect()
+        ancestors
+            .filter(|(id, _)| self.has_recorded_changes(id))
+            .collect()
     }
 
-    pub(super) fn is_continuous(&self, timeline: &str) -> bool {
+    pub(super) fn has_recorded_changes(&self, timeline: &str) -> bool {
         self.listing.segments.contains_key(timeline)
             || self.listing.heads.contains_key(timeline)
     }

@@ -19,7 +19,7 @@ pub(super) const MAX_LAG_MS: u64 = 60_000;
 
 /// Formats milliseconds since 1970 as an RFC 3339 time in UTC.
 #[must_use]
-pub fn utc(at_ms: u64) -> String {
+pub fn format_utc(at_ms: u64) -> String {
     format!("{:.3}Z", crate::utc::date_time(at_ms))
 }
 
@@ -47,8 +47,8 @@ impl fmt::Display for LostCoverage {
                 "revisions {} to {} of cluster {timeline} ({} to {})",
                 range.first,
                 range.last,
-                utc(range.from_ms),
-                utc(range.until_ms)
+                format_utc(range.from_ms),
+                format_utc(range.until_ms)
             )
         });
         formatter.write_str(
@@ -82,7 +82,10 @@ fn subtract(mut rest: Range, others: &[Range]) -> Vec<Range> {
 }
 
 pub(super) fn describe_gap(timeline: &Timeline<'_>, range: &Range) -> Option<String> {
-    let Gap { cost, damaged } = timeline.gap_after(range)?;
+    let Gap {
+        lost_range: cost,
+        damaged_segment: damaged,
+    } = timeline.gap_after(range)?;
     if damaged.is_none()
         && timeline
             .head
@@ -108,8 +111,8 @@ pub(super) fn describe_gap(timeline: &Timeline<'_>, range: &Range) -> Option<Str
         cost.last,
         // The two times may be in reverse order. A segment's end time is when the scheduler saw its
         // last write, which can be after the next range begins.
-        utc(cost.from_ms.min(cost.until_ms)),
-        utc(cost.from_ms.max(cost.until_ms))
+        format_utc(cost.from_ms.min(cost.until_ms)),
+        format_utc(cost.from_ms.max(cost.until_ms))
     ))
 }
 
@@ -120,7 +123,7 @@ impl Catalog {
         let mut spans: Vec<_> = self
             .timelines
             .values()
-            .filter(|span| self.is_continuous(&span.id))
+            .filter(|span| self.has_recorded_changes(&span.id))
             .collect();
         spans.sort_by_key(|span| span.started_ms());
         let lineage = self.lineage();
@@ -188,7 +191,7 @@ impl Catalog {
         if !self.policy.is_continuous || !self.listing.has_segments_listed {
             return None;
         }
-        self.timeline(&self.current()?.id, View::Restorable)
+        self.timeline(&self.current_timeline()?.id, View::Restorable)
             .recovery_point_ms()
     }
 
@@ -209,10 +212,10 @@ impl Catalog {
     }
 
     fn newest_where(&self, predicate: fn(&Entry) -> bool) -> Option<&Manifest> {
-        let needs_own_backup = self.is_restored() || self.service.is_adopted;
+        let needs_own_backup = self.is_cluster_restored() || self.service.is_adopted;
         let newest = self.lineage_backups().into_iter().rfind(|entry| {
             let needs_other_key_or_etcd =
-                entry.is_intact() && !self.includes(View::Restorable, entry);
+                entry.is_intact() && !self.is_in_view(View::Restorable, entry);
             entry.is_base()
                 && predicate(entry)
                 && (!needs_own_backup || self.is_current(&entry.manifest.cluster_id))
@@ -224,7 +227,7 @@ impl Catalog {
 
     /// Whether the newest verification succeeded. `None` if there was none.
     #[must_use]
-    pub fn last_verification(&self) -> Option<bool> {
+    pub fn did_last_verification_pass(&self) -> Option<bool> {
         let verified = self
             .lineage_backups()
             .into_iter()
@@ -245,7 +248,7 @@ impl Catalog {
         let cluster = self.service.cluster.as_ref()?;
         match self.newest_backup() {
             Some(backup) => next_after(backup.begun_at_ms),
-            None if self.is_restored() => Some(cluster.started_ms),
+            None if self.is_cluster_restored() => Some(cluster.started_ms),
             None => next_after(cluster.started_ms),
         }
     }
@@ -254,12 +257,12 @@ impl Catalog {
     /// `auth` is the current state of the cluster's users and roles.
     #[must_use]
     pub fn full_backup_due(&self, auth: Auth) -> Option<FullBackupReason> {
-        let timeline = self.timeline(&self.current()?.id, View::Restorable);
-        if let Some(due) = timeline.due(Some(auth), self.now_ms) {
+        let timeline = self.timeline(&self.current_timeline()?.id, View::Restorable);
+        if let Some(due) = timeline.full_backup_due(Some(auth), self.now_ms) {
             return Some(due);
         }
         let newest = timeline.bases.last()?;
-        if newest.key_id != self.service.keys.last().copied() {
+        if newest.key_id != self.service.encryption_key_ids.last().copied() {
             return Some(FullBackupReason::KeyChanged);
         }
         self.has_apparent_successor()
@@ -290,7 +293,8 @@ impl Catalog {
     /// if none depend on it.
     #[must_use]
     pub fn deletion_cost(&self, id: &str) -> Option<LostCoverage> {
-        let ranges = self.ranges_lost_in(&self.with(|listing, _, _| listing.remove(id)));
+        let ranges =
+            self.ranges_lost_in(&self.with_change(|listing, _, _| listing.remove(id)));
         (!ranges.is_empty()).then_some(LostCoverage {
             backups: Vec::new(),
             ranges,
@@ -300,7 +304,7 @@ impl Catalog {
     /// Returns the backups and revision ranges that are restorable in this catalog but not in
     /// `after`, or `None` if there are none.
     #[must_use]
-    pub fn lost_in(&self, after: &Catalog) -> Option<LostCoverage> {
+    pub fn coverage_lost_in(&self, after: &Catalog) -> Option<LostCoverage> {
         let backups = self
             .restorable_ids()
             .difference(&after.restorable_ids())
@@ -318,7 +322,7 @@ impl Catalog {
         self.listing
             .backups
             .iter()
-            .filter(|entry| self.includes(View::Restorable, entry))
+            .filter(|entry| self.is_in_view(View::Restorable, entry))
             .map(|entry| &entry.id)
             .collect()
     }

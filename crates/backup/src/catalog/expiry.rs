@@ -19,17 +19,21 @@ impl Catalog {
     /// Whether retention applies to all files in a folder of the store. `folder` is a cluster ID,
     /// or the name of the folder for imports.
     #[must_use]
-    pub fn manages(&self, folder: &str) -> bool {
-        self.policy.is_own_disk
+    pub fn retention_applies_to(&self, folder: &str) -> bool {
+        self.policy.is_default_store
             || self.is_current(folder)
-            || self.policy.taken_over.iter().any(|id| id == folder)
+            || self
+                .policy
+                .taken_over_clusters
+                .iter()
+                .any(|id| id == folder)
     }
 
     /// Returns this installation's earlier timelines whose files retention may delete. The set is
     /// empty until the current cluster has a good backup of its own. A timeline with files from a
     /// release before 1.2.0 is never included.
-    fn superseded(&self) -> BTreeSet<&str> {
-        let is_backed_up = self.current().is_some_and(|info| {
+    fn superseded_timelines(&self) -> BTreeSet<&str> {
+        let is_backed_up = self.current_timeline().is_some_and(|info| {
             self.timeline(&info.id, View::Restorable)
                 .bases
                 .iter()
@@ -44,7 +48,7 @@ impl Catalog {
                 let mut segments =
                     self.listing.segments.get(&info.id).into_iter().flatten();
                 is_backed_up
-                    && self.is_own(&info.id)
+                    && self.is_own_timeline(&info.id)
                     && !self.is_current(&info.id)
                     && self
                         .backups_of(&info.id)
@@ -65,7 +69,7 @@ impl Catalog {
         ends.all(|until_ms| until_ms < self.window_start_ms())
     }
 
-    fn is_complete(&self) -> bool {
+    fn is_fully_listed(&self) -> bool {
         // With the continuous backup off, the store's permissions need not allow listing segments.
         self.listing.has_backups_listed
             && (self.listing.has_segments_listed || !self.policy.is_continuous)
@@ -75,8 +79,8 @@ impl Catalog {
     /// not been listed completely.
     #[must_use]
     pub fn expired_backups(&self) -> Vec<&Entry> {
-        let superseded = self.superseded();
-        if !self.is_complete() {
+        let superseded = self.superseded_timelines();
+        if !self.is_fully_listed() {
             return Vec::new();
         }
         let mut managed: Vec<_> = self
@@ -86,7 +90,7 @@ impl Catalog {
             .filter(|entry| {
                 let folder = &*entry.manifest.cluster_id;
                 entry.location == Location::Current
-                    && (self.manages(folder) || superseded.contains(folder))
+                    && (self.retention_applies_to(folder) || superseded.contains(folder))
             })
             .collect();
         let mut kept = self.kept_by_count(managed.iter().copied(), None);
@@ -96,7 +100,7 @@ impl Catalog {
             let is_partial =
                 entry.manifest.is_archive_incomplete && !entry.manifest.is_placeholder();
             let restorable = managed.iter().copied().filter(|other| {
-                other.id == entry.id || self.includes(View::Restorable, other)
+                other.id == entry.id || self.is_in_view(View::Restorable, other)
             });
             if is_partial
                 && !self
@@ -111,11 +115,11 @@ impl Catalog {
                 managed
                     .iter()
                     .copied()
-                    .filter(|entry| self.includes(View::Restorable, entry)),
+                    .filter(|entry| self.is_in_view(View::Restorable, entry)),
                 None,
             ),
         );
-        kept.extend(self.newest_verified());
+        kept.extend(self.newest_verified_ids());
         // If the newest backup is suspected of data loss, keep the better backup that it was
         // compared with. Deleting the better backup would clear the suspicion.
         let last = self
@@ -123,18 +127,22 @@ impl Catalog {
             .into_iter()
             .rfind(|entry| entry.is_intact());
         kept.extend(last.and_then(|entry| Some(&*entry.manifest.doubt.as_ref()?.better)));
-        for id in self.timelines.keys().filter(|id| self.is_continuous(id)) {
+        for id in self
+            .timelines
+            .keys()
+            .filter(|id| self.has_recorded_changes(id))
+        {
             if !superseded.contains(&**id) || !self.ended_before_window(id) {
                 kept.extend(VIEWS.iter().flat_map(|view| {
                     self.timeline(id, *view)
-                        .needed(self.window_start_ms())
+                        .files_to_retain(self.window_start_ms())
                         .backups
                 }));
             }
         }
         managed.retain(|Entry { id, manifest, .. }| {
             !kept.contains(&**id)
-                && (self.manages(&manifest.cluster_id)
+                && (self.retention_applies_to(&manifest.cluster_id)
                     || manifest.begun_at_ms < self.window_start_ms())
         });
         managed
@@ -143,12 +151,12 @@ impl Catalog {
     /// Returns the IDs of the newest backup that has passed verification, and of the newest one
     /// that is also not suspected of data loss. Retention keeps these because later, unverified
     /// backups may yet turn out to be damaged.
-    fn newest_verified(&self) -> Vec<&str> {
+    fn newest_verified_ids(&self) -> Vec<&str> {
         let mut verified = self.lineage_backups();
         verified.retain(|entry| entry.is_base() && entry.manifest.verified.is_some());
         let mut newest = Vec::new();
         for view in VIEWS {
-            let good = verified.iter().filter(|entry| self.includes(view, entry));
+            let good = verified.iter().filter(|entry| self.is_in_view(view, entry));
             newest.extend(good.clone().next_back());
             newest.extend(good.clone().rfind(|entry| entry.manifest.doubt.is_none()));
         }
@@ -171,8 +179,11 @@ impl Catalog {
         let mut groups: BTreeMap<_, Vec<&Manifest>> = BTreeMap::new();
         for entry in entries {
             let manifest = &entry.manifest;
-            let is_taken_over = !self.policy.is_own_disk
-                && self.policy.taken_over.contains(&manifest.cluster_id);
+            let is_taken_over = !self.policy.is_default_store
+                && self
+                    .policy
+                    .taken_over_clusters
+                    .contains(&manifest.cluster_id);
             let quality = (
                 entry.is_intact() || assumed_intact == Some(&*entry.id),
                 manifest.doubt.is_some(),
@@ -202,8 +213,8 @@ impl Catalog {
     /// Returns, for each timeline, the revision up to which retention should delete its segments.
     #[must_use]
     pub fn expired_segments(&self) -> Vec<(&TimelineId, i64)> {
-        let superseded = self.superseded();
-        if !self.is_complete() {
+        let superseded = self.superseded_timelines();
+        if !self.is_fully_listed() {
             return Vec::new();
         }
         let timelines = self.listing.segments.keys();
@@ -218,11 +229,12 @@ impl Catalog {
                     .iter()
                     .map(|view| {
                         self.timeline(id, *view)
-                            .needed(self.window_start_ms())
-                            .after
+                            .files_to_retain(self.window_start_ms())
+                            .segments_after_revision
                     })
                     .min()?;
-                (is_superseded || self.manages(id)).then_some((id, last_expired_revision))
+                (is_superseded || self.retention_applies_to(id))
+                    .then_some((id, last_expired_revision))
             })
             .collect()
     }
@@ -230,7 +242,7 @@ impl Catalog {
     /// Whether the only full backup that a timeline's segments could build on may be a backup
     /// without a usable manifest.
     fn has_unknown_base(&self, id: &TimelineId) -> bool {
-        let mut backups = self.source.backups.iter();
+        let mut backups = self.listing_with_placeholders.backups.iter();
         backups.any(|entry| {
             entry.manifest.is_placeholder() && entry.timeline.as_ref() == Some(id)
         }) && self.timeline(id, View::Stored).bases.is_empty()
@@ -250,7 +262,7 @@ impl Catalog {
             .into_iter()
             .map(|entry| &entry.id)
             .collect();
-        self.with(|listing, _, _| {
+        self.with_change(|listing, _, _| {
             Arc::make_mut(&mut listing.backups)
                 .retain(|entry| !expired.contains(&entry.id));
             for (id, until) in self.expired_segments() {
@@ -266,12 +278,12 @@ impl Catalog {
         let begun_at_ms = at_ms.unwrap_or_default().max(self.now_ms);
         let next = Manifest {
             cluster_id: self
-                .current()
+                .current_timeline()
                 .map(|info| info.id.to_string())
                 .unwrap_or_default(),
             begun_at_ms,
             revision: self
-                .current()
+                .current_timeline()
                 .and_then(|info| self.newest_point(&info.id))
                 .map_or(0, |point| point.revision),
             trigger: Some(trigger),
@@ -283,7 +295,7 @@ impl Catalog {
         };
         Catalog {
             now_ms: begun_at_ms,
-            ..self.with(|listing, _, _| {
+            ..self.with_change(|listing, _, _| {
                 Arc::make_mut(&mut listing.backups).push(next.into())
             })
         }

@@ -45,9 +45,9 @@ struct World {
     /// is the number that identifies it.
     service: Service,
     installation: u32,
-    runs: BTreeMap<TimelineId, ClusterHistory>,
+    cluster_histories: BTreeMap<TimelineId, ClusterHistory>,
     /// How often each check was exercised, by the name of the check.
-    checked: BTreeMap<&'static str, u32>,
+    check_counts: BTreeMap<&'static str, u32>,
 }
 
 impl World {
@@ -65,12 +65,12 @@ impl World {
             },
             is_continuous: true,
             window_ms: world.rng.u64(6..100) * HOUR_MS,
-            is_own_disk: world.rng.u8(..4) == 0,
-            taken_over: Vec::new(),
+            is_default_store: world.rng.u8(..4) == 0,
+            taken_over_clusters: Vec::new(),
         };
         world.service.is_serving = true;
         world.service.etcd_version = VERSIONS[1].to_owned();
-        world.install();
+        world.install_empty_service();
         world.write(100);
         world
     }
@@ -89,13 +89,16 @@ impl World {
         )
     }
 
-    fn current(&self) -> TimelineId {
+    fn current_timeline(&self) -> TimelineId {
         self.service.cluster.clone().unwrap().id
     }
 
     /// Returns the newest revision of the current cluster, and the data at that revision.
-    fn tip(&self) -> (i64, Data) {
-        let (revision, data) = self.runs[&self.current()].data.last_key_value().unwrap();
+    fn last_write(&self) -> (i64, Data) {
+        let (revision, data) = self.cluster_histories[&self.current_timeline()]
+            .data
+            .last_key_value()
+            .unwrap();
         (*revision, *data)
     }
 
@@ -105,7 +108,7 @@ impl World {
         self.now_ms
     }
 
-    fn install(&mut self) {
+    fn install_empty_service(&mut self) {
         self.installation = self.rng.u32(..);
         self.service.history.clear();
         self.listing.heads.clear();
@@ -122,7 +125,7 @@ impl World {
 
     fn start_cluster(&mut self, origin: Origin, revision: i64, data: Data) {
         let id = TimelineId::new(self.rng.u32(..));
-        self.runs.insert(
+        self.cluster_histories.insert(
             id.clone(),
             ClusterHistory {
                 installation: self.installation,
@@ -142,10 +145,10 @@ impl World {
             .history
             .extend(self.catalog().pending_history_entry().cloned());
         let head = Head {
-            revision: self.tip().0,
+            revision: self.last_write().0,
             until_ms: self.tick(),
         };
-        self.listing.heads.insert(self.current(), head);
+        self.listing.heads.insert(self.current_timeline(), head);
         if self.catalog().full_backup_due(AUTH).is_some() {
             self.back_up(BackupKind::Regular);
         }
@@ -154,10 +157,10 @@ impl World {
     /// Writes one revision, after which the cluster has `keys` keys, and stores the revision in a
     /// segment of its own.
     fn write(&mut self, keys: u64) {
-        let id = self.current();
-        let revision = self.tip().0 + 1;
+        let id = self.current_timeline();
+        let revision = self.last_write().0 + 1;
         let written_ms = self.tick();
-        let history = self.runs.get_mut(&id).unwrap();
+        let history = self.cluster_histories.get_mut(&id).unwrap();
         history.data.insert(
             revision,
             Data {
@@ -166,7 +169,7 @@ impl World {
                 written_ms,
             },
         );
-        let key_id = self.service.keys.last().copied();
+        let key_id = self.service.encryption_key_ids.last().copied();
         Arc::make_mut(&mut self.listing.segments)
             .entry(id)
             .or_default()
@@ -182,21 +185,21 @@ impl World {
     }
 
     fn back_up(&mut self, kind: BackupKind) {
-        let (revision, data) = self.tip();
+        let (revision, data) = self.last_write();
         let begun_at_ms = self.tick();
         let catalog = self.catalog();
         let cluster_id = if kind == BackupKind::Import {
             BackupKind::IMPORT_FOLDER.to_owned()
         } else {
-            self.current().to_string()
+            self.current_timeline().to_string()
         };
         let mut manifest = Manifest {
             id: crate::store::id(begun_at_ms),
             kind: Some(kind),
-            timeline: catalog.info(&cluster_id).cloned(),
+            timeline: catalog.timeline_info(&cluster_id).cloned(),
             etcd_version: self.service.etcd_version.clone(),
-            is_encrypted: !self.service.keys.is_empty(),
-            key_id: self.service.keys.last().copied(),
+            is_encrypted: !self.service.encryption_key_ids.is_empty(),
+            key_id: self.service.encryption_key_ids.last().copied(),
             content: Some(Content::without_hash(data.keys)),
             auth: Some(AUTH),
             by: format!("{kind:?}"),
@@ -205,14 +208,14 @@ impl World {
             begun_at_ms,
             ..Manifest::default()
         };
-        manifest.doubt = catalog.doubt(&manifest);
+        manifest.doubt = catalog.suspect_data_loss(&manifest);
         manifest.intact_revision = manifest
             .doubt
             .as_ref()
             .and_then(|doubt| catalog.intact_revision(&doubt.better));
         if let Some((_, segments)) = catalog.segments_with_loss(&manifest) {
             let keys = |revision| {
-                self.runs[&self.current()].data[&revision]
+                self.cluster_histories[&self.current_timeline()].data[&revision]
                     .keys
                     .cast_signed()
             };
@@ -229,11 +232,13 @@ impl World {
     }
 
     fn restore(&mut self, point: &RecoveryPoint) {
-        let data = self.build(point).expect("the point cannot be built");
+        let data = self
+            .restored_data(point)
+            .expect("the point cannot be built");
         self.back_up(BackupKind::Safety);
         // Revisions are bumped only past what this installation has seen, so drills and production
         // reuse each other's revision numbers.
-        let revision = point.revision.max(self.tip().0) + 1000;
+        let revision = point.revision.max(self.last_write().0) + 1000;
         self.start_cluster(
             Origin::Restored(Some(TimelineId::new(&point.base.cluster_id))),
             revision,
@@ -244,8 +249,8 @@ impl World {
     /// Simulates disaster recovery as the manual describes it: a new, empty installation restores
     /// `latest`.
     fn rebuild(&mut self) {
-        let lost = self.current();
-        self.install();
+        let lost = self.current_timeline();
+        self.install_empty_service();
         for _ in 0..self.rng.u8(..3) {
             self.write(1);
         }
@@ -253,14 +258,14 @@ impl World {
         self.restore(&point);
     }
 
-    fn drill(&mut self) {
+    fn run_recovery_drill(&mut self) {
         let production = (
             self.service.clone(),
             self.installation,
             self.listing.heads.clone(),
         );
         self.rebuild();
-        self.write(self.tip().1.keys + 1);
+        self.write(self.last_write().1.keys + 1);
         self.back_up(BackupKind::Regular);
         (self.service, self.installation, self.listing.heads) = production;
     }
@@ -286,27 +291,32 @@ impl World {
 
     fn step(&mut self) {
         self.now_ms += self.rng.u64(..5 * HOUR_MS);
-        let keys = self.tip().1.keys;
+        let keys = self.last_write().1.keys;
         match self.rng.u8(..30) {
             0..3 => self.back_up(BackupKind::Regular),
             3..6 => self.back_up(BackupKind::Import),
             6 | 7 => {
-                let earlier = self.rng.choice(self.restorable(&self.current())).unwrap();
+                let earlier = self
+                    .rng
+                    .choice(self.restorable_revisions(&self.current_timeline()))
+                    .unwrap();
                 self.restore(
                     &self
                         .catalog()
-                        .newest_point_until(&self.current(), earlier)
+                        .newest_point_until(&self.current_timeline(), earlier)
                         .unwrap(),
                 );
             }
-            8 | 9 if !self.policy.is_own_disk => self.drill(),
-            10 if !self.policy.is_own_disk => self.rebuild(),
+            8 | 9 if !self.policy.is_default_store => self.run_recovery_drill(),
+            10 if !self.policy.is_default_store => self.rebuild(),
             11 | 12 => self.delete_most_keys(),
             13 | 20 => self.delete_backup(),
             14 | 15 => self.damage_file(),
             16 => {
-                self.service.keys.retain(|_| self.rng.bool());
-                self.service.keys.push(KeyId(self.rng.u32(..4)));
+                self.service.encryption_key_ids.retain(|_| self.rng.bool());
+                self.service
+                    .encryption_key_ids
+                    .push(KeyId(self.rng.u32(..4)));
             }
             17 => {
                 self.service.etcd_version = self.rng.choice(VERSIONS).unwrap().to_owned()
@@ -328,13 +338,14 @@ impl World {
             _ => self.write(keys + 20),
         }
         if self.rng.u8(..4) == 0 {
-            self.explore_fault();
+            self.inject_fault_into_copy();
         }
         self.check_coverage();
         self.check_newest();
         self.run_scheduler();
         assert!(
-            self.restorable(&self.current()).contains(&self.tip().0),
+            self.restorable_revisions(&self.current_timeline())
+                .contains(&self.last_write().0),
             "no backup is due, though the current data is not restorable"
         );
     }
@@ -350,11 +361,11 @@ fn random_histories() {
     for seed in first_seed..first_seed + seeds {
         let run = std::panic::catch_unwind(|| {
             let mut world = World {
-                checked,
+                check_counts: checked,
                 ..World::new(seed)
             };
             (0..80).for_each(|_| world.step());
-            world.checked
+            world.check_counts
         });
         checked = run.unwrap_or_else(|_| panic!("seed {seed} failed"));
     }

@@ -1,13 +1,15 @@
 //! Finds files that may have newer data than `latest` but cannot be chosen as `latest`, so that the
 //! operator can be told about them.
 
-use super::{BackupKind, Catalog, Entry, Latest, RecoveryPoint, View, Warning, utc};
+use super::{
+    BackupKind, Catalog, Entry, Latest, RecoveryPoint, View, Warning, format_utc,
+};
 
 /// The time of a placeholder is parsed from its backup ID, which has only whole seconds, so the
 /// real time may be up to this much later.
-const SECOND_MS: u64 = 1000;
+const PLACEHOLDER_TIME_PRECISION_MS: u64 = 1000;
 
-fn time_of(point: &RecoveryPoint) -> u64 {
+fn point_time_ms(point: &RecoveryPoint) -> u64 {
     let last = point.segments.last().map_or(0, |segment| segment.until_ms);
     last.max(point.base.begun_at_ms)
 }
@@ -16,16 +18,16 @@ impl Catalog {
     /// Whether `timeline` may hold a later state of the data in the `chosen` timeline. If `chosen`
     /// is `None`, the question is about this installation's data.
     fn may_continue(&self, timeline: &str, chosen: Option<&str>) -> bool {
-        let is_rebuild =
-            self.is_new() && chosen.is_none_or(|chosen| !self.is_own(chosen));
+        let is_rebuild = self.is_new_installation()
+            && chosen.is_none_or(|chosen| !self.is_own_timeline(chosen));
         is_rebuild
             || chosen == Some(timeline)
-            || self.is_own(timeline)
-            || self.info(timeline).is_none()
+            || self.is_own_timeline(timeline)
+            || self.timeline_info(timeline).is_none()
     }
 
     fn placeholders(&self) -> impl DoubleEndedIterator<Item = &Entry> {
-        self.source
+        self.listing_with_placeholders
             .backups
             .iter()
             .filter(|entry| entry.manifest.is_placeholder())
@@ -49,16 +51,17 @@ impl Catalog {
     /// Adds to `latest` the newer backups that cannot be restored, and notes about other data that
     /// may be newer.
     pub(super) fn with_omissions(&self, mut latest: Latest) -> Latest {
-        let (chosen, at_ms) = (&*latest.point.base.cluster_id, time_of(&latest.point));
+        let (chosen, at_ms) =
+            (&*latest.point.base.cluster_id, point_time_ms(&latest.point));
         let newer = self.placeholders().filter(|entry| {
-            entry.manifest.begun_at_ms + SECOND_MS > at_ms
+            entry.manifest.begun_at_ms + PLACEHOLDER_TIME_PRECISION_MS > at_ms
                 && entry.manifest.id != latest.point.base.id
                 && entry
                     .timeline
                     .as_ref()
                     .is_some_and(|id| self.may_continue(id, Some(chosen)))
         });
-        let newer = self.with_defects(newer);
+        let newer = self.points_with_defects(newer);
         latest.skipped.extend(newer);
         let is_already_skipped = |entry: &Entry| {
             latest
@@ -74,7 +77,7 @@ impl Catalog {
                 && !self.may_be_intact(entry)
                 && !is_already_skipped(entry)
         });
-        let damaged = self.with_defects(damaged);
+        let damaged = self.points_with_defects(damaged);
         latest.skipped.extend(damaged);
         latest.notes.extend(self.newer_backup_with_less_data(at_ms));
         if self.is_current(chosen) {
@@ -96,14 +99,14 @@ impl Catalog {
         } else if let Some(Entry { manifest, .. }) = safety {
             latest.notes.push(format!(
                 "THIS DATA WAS REPLACED at {} by {}, and the cluster after that has no usable backup.",
-                utc(manifest.begun_at_ms),
+                format_utc(manifest.begun_at_ms),
                 manifest.by
             ));
-        } else if self.is_restored() {
+        } else if self.is_cluster_restored() {
             latest.notes.push("THIS DATA WAS REPLACED by a restore, and the current cluster has no usable backup.".to_owned());
         }
         let import = self
-            .source
+            .listing_with_placeholders
             .backups
             .iter()
             .rfind(|entry| entry.kind == BackupKind::Import);
@@ -144,18 +147,18 @@ impl Catalog {
         let chosen = latest.as_ref().map(|point| &*point.base.cluster_id);
         let sentences = timelines.into_iter().filter_map(|(id, segments)| {
             let (first, last) = (segments.first()?, segments.last()?);
-            let is_newer = latest.as_ref().is_none_or(|point| last.until_ms > time_of(point));
+            let is_newer = latest.as_ref().is_none_or(|point| last.until_ms > point_time_ms(point));
             // Even segments older than `latest` may matter: their cluster may have been lost, and
             // replaced by a cluster that started empty.
             let mut backups = self.listing.backups.iter().filter(|entry| entry.is_base() && entry.is_intact());
-            let may_be_lost = !self.is_restored()
-                && backups.all(|entry| self.is_own(&entry.manifest.cluster_id) || entry.manifest.begun_at_ms < last.until_ms);
+            let may_be_lost = !self.is_cluster_restored()
+                && backups.all(|entry| self.is_own_timeline(&entry.manifest.cluster_id) || entry.manifest.begun_at_ms < last.until_ms);
             (may_be_lost || is_newer && self.may_continue(id, chosen)).then(|| {
                 format!(
                     "Revisions {} to {} of cluster {id}, up to {}, are in segments without a usable full backup.",
                     first.first,
                     last.last,
-                    utc(last.until_ms)
+                    format_utc(last.until_ms)
                 )
             })
         });
@@ -167,7 +170,7 @@ impl Catalog {
     pub(super) fn placeholder_warning(&self) -> Option<Warning> {
         let mut placeholders = self.placeholders().filter(|entry| {
             let folder = &entry.manifest.cluster_id;
-            self.manages(folder) || self.may_continue(folder, None)
+            self.retention_applies_to(folder) || self.may_continue(folder, None)
         });
         let Entry { id, manifest, .. } = placeholders.next_back()?;
         let others = match placeholders.count() {
@@ -184,7 +187,7 @@ impl Catalog {
     /// backup is off or behind.
     #[must_use]
     pub fn end_of_recording(&self) -> Option<String> {
-        let (id, _) = *self.recorded_past().first()?;
+        let (id, _) = *self.recorded_ancestors().first()?;
         let timeline = self.timeline(id, View::Stored);
         let last = timeline
             .segments
@@ -201,7 +204,7 @@ impl Catalog {
         };
         Some(format!(
             "Nothing is recorded since {}, revision {revision}: {cause}",
-            utc(until_ms)
+            format_utc(until_ms)
         ))
     }
 }

@@ -6,7 +6,9 @@ use etcd_api::backup_id::Point;
 
 use super::ancestry::Relation;
 use super::coverage::describe_gap;
-use super::{BackupKind, Catalog, Defect, Entry, RecoveryPoint, TimelineId, View, utc};
+use super::{
+    BackupKind, Catalog, Defect, Entry, RecoveryPoint, TimelineId, View, format_utc,
+};
 use crate::Manifest;
 use crate::store::Segment;
 use crate::timeline::{Range, Timeline};
@@ -33,7 +35,7 @@ pub enum ResolveError {
 fn describe(point: Point) -> String {
     match point {
         Point::Revision(revision) => format!("revision {revision}"),
-        Point::Time(at_ms) => utc(at_ms),
+        Point::Time(at_ms) => format_utc(at_ms),
     }
 }
 
@@ -70,7 +72,7 @@ impl Latest {
 }
 
 /// The restorable range of the continuous backup that contains a requested time or revision.
-pub struct Located<'a> {
+pub struct LocatedRange<'a> {
     /// The ID of the timeline that the range belongs to.
     pub id: &'a str,
     pub range: Range,
@@ -80,10 +82,10 @@ pub struct Located<'a> {
     point: Point,
     /// The full backup that the operator has named, which is tried first as the base of the
     /// recovery point.
-    named: Option<&'a Manifest>,
+    preferred_base: Option<&'a Manifest>,
 }
 
-impl Located<'_> {
+impl LocatedRange<'_> {
     /// Returns the segment that has to be read to find out which revision was current at `at_ms`.
     /// Returns `None` if the range has no later change, so that its last revision was current.
     #[must_use]
@@ -103,32 +105,33 @@ impl Located<'_> {
             Point::Revision(_) => None,
         };
         let mut bases = self
-            .named
+            .preferred_base
             .into_iter()
             .chain(self.timeline.base_for(revision, at_ms));
-        let found = bases.find_map(|base| build(&self.timeline, base, revision));
+        let found =
+            bases.find_map(|base| build_recovery_point(&self.timeline, base, revision));
         found.ok_or_else(|| ResolveError::NotCovered {
             point: self.point,
-            hint: SEE_LIST.to_owned(),
+            hint: BACKUP_LIST_HINT.to_owned(),
         })
     }
 }
 
-const SEE_LIST: &str = "`backup list` shows the covered ranges";
+const BACKUP_LIST_HINT: &str = "`backup list` shows the covered ranges";
 
-fn build(
+fn build_recovery_point(
     timeline: &Timeline<'_>,
     base: &Manifest,
     revision: i64,
 ) -> Option<RecoveryPoint> {
     Some(RecoveryPoint {
-        segments: timeline.chain(base.revision, revision)?,
+        segments: timeline.segment_chain(base.revision, revision)?,
         base: base.clone(),
         revision,
     })
 }
 
-fn starts_by(range: &Range, point: Point) -> bool {
+fn starts_at_or_before(range: &Range, point: Point) -> bool {
     match point {
         Point::Revision(revision) => range.first <= revision,
         Point::Time(at_ms) => range.from_ms <= at_ms,
@@ -162,7 +165,7 @@ impl Catalog {
     /// Resolves `latest` among the backups that have a usable manifest.
     pub(super) fn latest_with_manifest(&self) -> Result<Latest, ResolveError> {
         let own_backups = self.lineage_backups();
-        if (self.is_new() || own_backups.is_empty())
+        if (self.is_new_installation() || own_backups.is_empty())
             && let Some(latest) = self.latest_of_predecessor()?
         {
             return Ok(latest);
@@ -178,10 +181,10 @@ impl Catalog {
             newest(&|entry| self.may_be_intact(entry)).ok_or(ResolveError::Empty)?;
         if !self.service.is_serving {
             let current = self
-                .current()
-                .and_then(|info| self.latest_of_lost(&info.id));
+                .current_timeline()
+                .and_then(|info| self.latest_of_lost_cluster(&info.id));
             if let Some(latest) =
-                current.or_else(|| self.latest_of_lost(&best.manifest.cluster_id))
+                current.or_else(|| self.latest_of_lost_cluster(&best.manifest.cluster_id))
             {
                 return Ok(latest);
             }
@@ -189,15 +192,17 @@ impl Catalog {
         let is_as_good = |entry: &Entry| {
             entry.manifest.doubt.is_some() == best.manifest.doubt.is_some()
         };
-        let restorable =
-            newest(&|entry| is_as_good(entry) && self.includes(View::Restorable, entry));
+        let restorable = newest(&|entry| {
+            is_as_good(entry) && self.is_in_view(View::Restorable, entry)
+        });
         let (position, chosen) = restorable.unwrap_or((position, best));
         let point = RecoveryPoint::from(chosen.manifest.clone());
         let newer = self
             .newest_point(&point.base.cluster_id)
             .filter(|newer| newer.revision > point.revision);
         Ok(Latest {
-            skipped: self.with_defects(own_backups[position + 1..].iter().copied()),
+            skipped: self
+                .points_with_defects(own_backups[position + 1..].iter().copied()),
             notes: Vec::from_iter(newer.map(|newer| {
                 format!("The recovery point {newer} is newer than this full backup.")
             })),
@@ -210,7 +215,7 @@ impl Catalog {
             .is_none_or(|defect| defect.is_repairable())
     }
 
-    pub(super) fn with_defects<'a>(
+    pub(super) fn points_with_defects<'a>(
         &self,
         entries: impl Iterator<Item = &'a Entry>,
     ) -> Vec<(RecoveryPoint, Defect)> {
@@ -229,7 +234,10 @@ impl Catalog {
             return Ok(None);
         };
         let choice = |id: &TimelineId| {
-            Some((id.clone(), self.latest_of_lost(id)?.point.to_string()))
+            Some((
+                id.clone(),
+                self.latest_of_lost_cluster(id)?.point.to_string(),
+            ))
         };
         let mut others: Vec<_> = predecessor
             .concurrent
@@ -241,7 +249,7 @@ impl Catalog {
             return Err(ResolveError::Ambiguous(others));
         }
         let mut latest = self
-            .latest_of_lost(&predecessor.span.id)
+            .latest_of_lost_cluster(&predecessor.span.id)
             .ok_or(ResolveError::Empty)?;
         if !others.is_empty() {
             latest.notes.push(format!(
@@ -253,7 +261,7 @@ impl Catalog {
     }
 
     /// Resolves `latest` to the newest recovery point of the cluster `id`, which no longer serves.
-    pub(super) fn latest_of_lost(&self, id: &str) -> Option<Latest> {
+    pub(super) fn latest_of_lost_cluster(&self, id: &str) -> Option<Latest> {
         // Safety backups count only for the current cluster. Those of an earlier cluster have data
         // that an operator chose to replace.
         let is_eligible = |entry: &Entry| self.is_current(id) || entry.continues_data();
@@ -261,10 +269,10 @@ impl Catalog {
             is_eligible(entry) && self.may_be_intact(entry)
         })?;
         let restorable = self.highest_point(id, View::Restorable, i64::MAX, &|entry| {
-            is_eligible(entry) && self.includes(View::Restorable, entry)
+            is_eligible(entry) && self.is_in_view(View::Restorable, entry)
         });
         let point = restorable.unwrap_or_else(|| stored.clone());
-        let mut skipped = self.with_defects(self.backups_of(id).filter(|entry| {
+        let mut skipped = self.points_with_defects(self.backups_of(id).filter(|entry| {
             entry.manifest.revision > point.revision && !self.may_be_intact(entry)
         }));
         if stored.revision > point.revision {
@@ -309,15 +317,19 @@ impl Catalog {
         revision: i64,
     ) -> Option<RecoveryPoint> {
         self.highest_point(timeline, View::Restorable, revision, &|entry| {
-            self.includes(View::Restorable, entry)
+            self.is_in_view(View::Restorable, entry)
         })
     }
 
     /// Returns the newest recovery point of the current cluster. After a quorum loss, it is ranked
     /// against the members' volumes to find the newest data.
     #[must_use]
-    pub fn newest_of_current(&self) -> Option<Latest> {
-        Some(self.with_omissions(self.latest_of_lost(&self.current()?.id)?))
+    pub fn latest_of_current_cluster(&self) -> Option<Latest> {
+        Some(
+            self.with_omissions(
+                self.latest_of_lost_cluster(&self.current_timeline()?.id)?,
+            ),
+        )
     }
 
     /// Returns, for each cluster, the recovery point with the highest revision, and the last time
@@ -372,7 +384,7 @@ impl Catalog {
             bases: vec![base],
             ..self.timeline(id, view)
         };
-        build(
+        build_recovery_point(
             &timeline,
             base,
             timeline.ranges().pop()?.last.min(max_revision),
@@ -384,7 +396,7 @@ impl Catalog {
     #[must_use]
     pub fn is_after_stored(&self, point: Point) -> bool {
         let last = self
-            .current()
+            .current_timeline()
             .and_then(|info| self.timeline(&info.id, View::Stored).ranges().pop());
         last.is_some_and(|range| ends_before(&range, point))
     }
@@ -404,24 +416,26 @@ impl Catalog {
         &'a self,
         named_backup: Option<&'a Manifest>,
         point: Point,
-    ) -> Result<Located<'a>, ResolveError> {
+    ) -> Result<LocatedRange<'a>, ResolveError> {
         let candidates: Vec<(&str, Relation)> = match named_backup {
             Some(named_backup) => vec![(&named_backup.cluster_id, Relation::Recorded)],
             None => self.lineage().iter().filter(|ancestor| {
                 let is_past = !matches!(point, Point::Time(at_ms) if at_ms >= ancestor.until_ms);
-                self.is_continuous(&ancestor.span.id) && (is_past || ancestor.relation == Relation::Predecessor)
+                self.has_recorded_changes(&ancestor.span.id) && (is_past || ancestor.relation == Relation::Predecessor)
             }).map(|ancestor| (&*ancestor.span.id, ancestor.relation)).collect(),
         };
         let mut found = candidates.iter().filter_map(|(id, relation)| {
             let mut views = [View::Restorable, View::Stored].into_iter();
             Some((
-                views.find_map(|view| self.locate_in(id, view, named_backup, point))?,
+                views.find_map(|view| {
+                    self.locate_in_timeline(id, view, named_backup, point)
+                })?,
                 *relation,
             ))
         });
         let (mut best, relation) = found
             .next()
-            .ok_or_else(|| self.not_covered(&candidates, point))?;
+            .ok_or_else(|| self.not_covered_error(&candidates, point))?;
         let mut rivals: Vec<_> = found
             .filter(|(_, other)| {
                 *other == Relation::Predecessor || relation == Relation::Unknown
@@ -444,7 +458,7 @@ impl Catalog {
                 best.id
             ));
         }
-        if self.is_new()
+        if self.is_new_installation()
             && self.is_current(best.id)
             && let Ok(Some(lost)) = self.latest_of_predecessor()
         {
@@ -456,13 +470,13 @@ impl Catalog {
         Ok(best)
     }
 
-    fn locate_in<'a>(
+    fn locate_in_timeline<'a>(
         &'a self,
         id: &'a str,
         view: View,
         named_backup: Option<&'a Manifest>,
         point: Point,
-    ) -> Option<Located<'a>> {
+    ) -> Option<LocatedRange<'a>> {
         let named_backup =
             named_backup.filter(|named_backup| self.defect(named_backup).is_none());
         let mut timeline = self.timeline(id, view);
@@ -476,27 +490,30 @@ impl Catalog {
                 .partition_point(|base| base.revision <= named_backup.revision);
             timeline.bases.insert(position, named_backup);
         }
-        let range = timeline
-            .ranges()
-            .into_iter()
-            .rfind(|range| starts_by(range, point) && !ends_before(range, point))?;
-        Some(Located {
+        let range = timeline.ranges().into_iter().rfind(|range| {
+            starts_at_or_before(range, point) && !ends_before(range, point)
+        })?;
+        Some(LocatedRange {
             id,
             range,
             notes: Vec::new(),
             timeline,
             point,
-            named: named_backup,
+            preferred_base: named_backup,
         })
     }
 
-    fn not_covered(&self, candidates: &[(&str, Relation)], point: Point) -> ResolveError {
+    fn not_covered_error(
+        &self,
+        candidates: &[(&str, Relation)],
+        point: Point,
+    ) -> ResolveError {
         let nearest = candidates.iter().find_map(|(id, _)| {
             let range = self
                 .timeline(id, View::Restorable)
                 .ranges()
                 .into_iter()
-                .rfind(|range| starts_by(range, point))?;
+                .rfind(|range| starts_at_or_before(range, point))?;
             let gap = describe_gap(&self.timeline_for_gaps(id), &range)
                 .map(|gap| gap + ". ")
                 .unwrap_or_default();
@@ -507,13 +524,13 @@ impl Catalog {
             };
             Some(format!(
                 "{gap}The last recovery point before it is `{target}`, current at {}",
-                utc(range.until_ms)
+                format_utc(range.until_ms)
             ))
         });
         let fallback = if candidates.is_empty() && self.listing.segments.is_empty() {
             "The store has no segments. Set backup.continuous to record changes"
         } else {
-            SEE_LIST
+            BACKUP_LIST_HINT
         };
         ResolveError::NotCovered {
             point,

@@ -68,7 +68,7 @@ fn catalog(
     )
 }
 
-fn expired(catalog: &Catalog) -> Vec<u64> {
+fn expired_backup_times(catalog: &Catalog) -> Vec<u64> {
     catalog
         .expired_backups()
         .iter()
@@ -105,13 +105,19 @@ fn only_backups_of_the_same_kind_displace_each_other() {
         &[],
         Origin::Empty,
     );
-    assert_eq!(expired(&shared), [3, 6, 9]);
+    assert_eq!(expired_backup_times(&shared), [3, 6, 9]);
     assert_eq!(
-        expired(&shared.with(|_, _, policy| policy.is_own_disk = true)),
+        expired_backup_times(
+            &shared.with_change(|_, _, policy| policy.is_default_store = true)
+        ),
         [0, 1, 2, 3, 6, 9, 15]
     );
-    let unlisted = shared.with(|listing, _, _| listing.has_segments_listed = false);
-    assert_eq!((expired(&unlisted), unlisted.caveats().len()), (vec![], 1));
+    let unlisted =
+        shared.with_change(|listing, _, _| listing.has_segments_listed = false);
+    assert_eq!(
+        (expired_backup_times(&unlisted), unlisted.caveats().len()),
+        (vec![], 1)
+    );
 }
 
 #[test]
@@ -137,9 +143,12 @@ fn an_earlier_timeline_expires_unless_an_earlier_release_wrote_to_it() {
             &[("old", 10, 20)],
             Origin::Restored(Some(id)),
         )
-        .with(|_, service, _| service.history.push(info));
+        .with_change(|_, service, _| service.history.push(info));
         assert_eq!(
-            [expired(&catalog).len(), catalog.expired_segments().len()],
+            [
+                expired_backup_times(&catalog).len(),
+                catalog.expired_segments().len()
+            ],
             [usize::from(expires); 2]
         );
     }
@@ -248,7 +257,7 @@ fn an_option_change_names_what_it_costs() {
     let cost = |change: fn(&mut Listing, &mut Service, &mut Policy)| {
         before
             .pruned()
-            .lost_in(&before.with(change).pruned())
+            .coverage_lost_in(&before.with_change(change).pruned())
             .map(|cost| cost.to_string())
     };
     assert_eq!(cost(|_, _, policy| policy.keep.last = 9), None);
@@ -298,9 +307,9 @@ fn the_end_of_encryption_is_a_warning() {
             .any(|warning| warning.to_string().contains("is not set any more"))
     };
     assert!(warns(&catalog));
-    assert!(!warns(
-        &catalog.with(|_, service, _| service.keys.push(KeyId(1)))
-    ));
+    assert!(!warns(&catalog.with_change(|_, service, _| {
+        service.encryption_key_ids.push(KeyId(1))
+    })));
 }
 
 #[test]
@@ -316,8 +325,9 @@ fn changes_that_wait_for_their_upload_are_no_permanent_gap() {
         revision: 1200,
         until_ms: 1200,
     };
-    let recording = catalog
-        .with(|listing, _, _| listing.heads = [(TimelineId::new("new"), head)].into());
+    let recording = catalog.with_change(|listing, _, _| {
+        listing.heads = [(TimelineId::new("new"), head)].into()
+    });
     assert_eq!(gap(&recording), "Revisions 1201 to 1299 are not stored yet");
 }
 

@@ -78,7 +78,7 @@ impl BackupKind {
     pub const SAFETY_PREFIX: &str = "the restore of";
 
     /// The text that follows [`Self::SAFETY_PREFIX`] in the safety backup of a prefix restore.
-    pub const OF_A_PREFIX: &str = "a prefix of";
+    pub const PARTIAL_RESTORE_MARKER: &str = "a prefix of";
 
     /// The name of the store's folder for imports. Other backups are in a folder named after their
     /// cluster ID.
@@ -88,10 +88,12 @@ impl BackupKind {
     /// manifest field `by` distinguishes these from the safety backup of a prefix restore or of a
     /// retained volume.
     #[must_use]
-    pub fn has_replaced_data(manifest: &Manifest) -> bool {
+    pub fn holds_replaced_cluster_data(manifest: &Manifest) -> bool {
         let restored = manifest.by.strip_prefix(Self::SAFETY_PREFIX);
         Self::of(manifest) == BackupKind::Safety
-            && restored.is_some_and(|it| !it.trim_start().starts_with(Self::OF_A_PREFIX))
+            && restored.is_some_and(|it| {
+                !it.trim_start().starts_with(Self::PARTIAL_RESTORE_MARKER)
+            })
     }
 
     /// Returns the kind of a backup. For a manifest of an earlier release, which has no `kind`

@@ -14,8 +14,8 @@ use crate::sandbox::SANDBOX_SCHEME;
 use crate::store::Segment;
 use crate::{Doubt, Manifest, doubt};
 
-const LATE_AFTER_MS: u64 = 10 * 60 * 1000;
-const STORE_CHANGE_SHOWN_FOR_MS: u64 = 30 * 24 * 3600 * 1000;
+const LATE_BACKUP_THRESHOLD_MS: u64 = 10 * 60 * 1000;
+const STORE_CHANGE_WARNING_DURATION_MS: u64 = 30 * 24 * 3600 * 1000;
 
 /// The revision of an etcd cluster that has never been written to.
 const EMPTY_REVISION: i64 = 1;
@@ -40,7 +40,7 @@ pub enum Warning {
         "Backup {id} is from the future: a clock was ahead. Another backup has its data, too. If the \
          clock of the scheduler's host is right now, type `backup delete {id}`"
     )]
-    Ahead { id: BackupId, count: usize },
+    FutureDated { id: BackupId, count: usize },
     #[error("Old backups cannot be deleted ({count}): {why}")]
     NotDeleted { count: usize, why: String },
     #[error(
@@ -59,7 +59,7 @@ pub enum Warning {
     )]
     StoreChanged { url: String, count: usize },
     #[error("backup.store was changed. The backups in {url} cannot be read: {why}")]
-    EarlierUnreadable { url: String, why: String },
+    EarlierStoreUnreadable { url: String, why: String },
     #[error(
         "Backups that the scheduler has not deleted are missing from the store ({}): {}. Check who else can delete there, \
          and whether the right bucket or disk is in place. This warning ends when they are back, or after 24 hours",
@@ -71,7 +71,7 @@ pub enum Warning {
     #[error("{0}")]
     NotFetched(String),
     #[error("The continuous backup lacks the last {seconds} s of writes: {why}")]
-    Behind { seconds: u64, why: String },
+    ContinuousBackupBehind { seconds: u64, why: String },
     #[error("The continuous backup is not verified: {0}")]
     ContinuousNotVerified(String),
     /// The circuit breaker has suspended a kind of request to etcd. Holds the message.
@@ -89,14 +89,14 @@ impl Warning {
             Warning::NotVerified(_) => "not_verified",
             Warning::Late(_) => "late",
             Warning::Unrestorable { .. } => "unrestorable",
-            Warning::Ahead { .. } => "ahead",
+            Warning::FutureDated { .. } => "ahead",
             Warning::NotDeleted { .. } => "not_deleted",
             Warning::SuspectedDataLoss { .. } => "worse",
             Warning::StoreChanged { .. } => "store_changed",
-            Warning::EarlierUnreadable { .. } => "earlier_unreadable",
+            Warning::EarlierStoreUnreadable { .. } => "earlier_unreadable",
             Warning::Missing(_) => "missing",
             Warning::NotFetched(_) => "not_fetched",
-            Warning::Behind { .. } => "continuous_behind",
+            Warning::ContinuousBackupBehind { .. } => "continuous_behind",
             Warning::ContinuousNotVerified(_) => "continuous_not_verified",
             Warning::RequestsSuspended(_) => "requests_suspended",
         }
@@ -106,7 +106,7 @@ impl Warning {
     #[must_use]
     pub fn count(&self) -> usize {
         match self {
-            Warning::Ahead { count, .. }
+            Warning::FutureDated { count, .. }
             | Warning::NotDeleted { count, .. }
             | Warning::StoreChanged { count, .. } => *count,
             Warning::Missing(ids) => ids.len(),
@@ -123,7 +123,7 @@ impl Warning {
                 | Warning::Unreadable(_)
                 | Warning::Late(_)
                 | Warning::Unrestorable { .. }
-                | Warning::Behind { .. }
+                | Warning::ContinuousBackupBehind { .. }
                 | Warning::ContinuousNotVerified(_)
                 | Warning::RequestsSuspended(_)
         )
@@ -136,9 +136,9 @@ impl Warning {
 pub struct DeletionSearch {
     /// The net number of keys that the current run deletes, times `REVISIONS_PER_KEY`, minus the
     /// number of its revisions.
-    weight: i64,
-    started_after: i64,
-    heaviest: i64,
+    run_score: i64,
+    revision_before_run: i64,
+    best_score: i64,
     /// The last revision before the mass deletion, or `None` if no deletion has been found.
     pub intact_revision: Option<i64>,
 }
@@ -151,14 +151,14 @@ impl DeletionSearch {
     /// Adds the next revision to the search. `key_delta` is the change in the number of keys at
     /// that revision.
     pub fn add(&mut self, revision: i64, key_delta: i64) {
-        if self.weight <= 0 {
-            self.weight = 0;
-            self.started_after = revision - 1;
+        if self.run_score <= 0 {
+            self.run_score = 0;
+            self.revision_before_run = revision - 1;
         }
-        self.weight -= key_delta * Self::REVISIONS_PER_KEY + 1;
-        if self.weight > self.heaviest {
-            self.heaviest = self.weight;
-            self.intact_revision = Some(self.started_after);
+        self.run_score -= key_delta * Self::REVISIONS_PER_KEY + 1;
+        if self.run_score > self.best_score {
+            self.best_score = self.run_score;
+            self.intact_revision = Some(self.revision_before_run);
         }
     }
 }
@@ -167,18 +167,18 @@ impl DeletionSearch {
 struct Loss<'a> {
     doubt: &'a Doubt,
     /// The last good backup before the loss.
-    better: &'a Manifest,
+    last_good_backup: &'a Manifest,
     /// Whether the whole cluster was lost and replaced by another, as opposed to keys being deleted
     /// within one cluster.
     is_whole_cluster: bool,
-    advised: Option<RecoveryPoint>,
+    advised_point: Option<RecoveryPoint>,
 }
 
 impl Catalog {
     /// Checks a new backup for signs of data loss. Returns the reason for suspicion, or `None`.
     /// Retention does not let a suspect backup push out older backups.
     #[must_use]
-    pub fn doubt(&self, new: &Manifest) -> Option<Doubt> {
+    pub fn suspect_data_loss(&self, new: &Manifest) -> Option<Doubt> {
         let earlier = self
             .lineage_backups()
             .into_iter()
@@ -189,10 +189,12 @@ impl Catalog {
             .all(|backup| backup.cluster_id != new.cluster_id);
         // The first backup of a restored cluster is never suspect, because an operator has chosen
         // that data.
-        if BackupKind::of(new) != BackupKind::Regular || is_first && self.is_restored() {
+        if BackupKind::of(new) != BackupKind::Regular
+            || is_first && self.is_cluster_restored()
+        {
             return None;
         }
-        self.doubt_after_loss(new)
+        self.doubt_after_cluster_loss(new)
             .or_else(|| doubt::compare(new, &earlier))
     }
 
@@ -203,17 +205,17 @@ impl Catalog {
         doubt::DataSize::maximum(bases.map(|entry| &entry.manifest))
     }
 
-    fn doubt_after_loss(&self, new: &Manifest) -> Option<Doubt> {
-        let current = self.current()?;
+    fn doubt_after_cluster_loss(&self, new: &Manifest) -> Option<Doubt> {
+        let current = self.current_timeline()?;
         let is_of_current_cluster = *current.id == new.cluster_id;
-        if !is_of_current_cluster || !self.is_new() {
+        if !is_of_current_cluster || !self.is_new_installation() {
             return None;
         }
         let lost = self.predecessor()?;
         if lost.span.started_ms() >= current.started_ms {
             return None;
         }
-        let point = self.latest_of_lost(&lost.span.id)?.point;
+        let point = self.latest_of_lost_cluster(&lost.span.id)?.point;
         let revision = self
             .timeline(&lost.span.id, View::Stored)
             .ranges()
@@ -250,7 +252,7 @@ impl Catalog {
         }
         let segments = self
             .timeline(&better.cluster_id, View::Restorable)
-            .chain(better.revision, suspect.revision)?;
+            .segment_chain(better.revision, suspect.revision)?;
         Some((better.revision, segments))
     }
 
@@ -258,13 +260,13 @@ impl Catalog {
     /// `good_backup_id`, if the manifest of a later backup has recorded that revision.
     #[must_use]
     pub fn intact_revision(&self, good_backup_id: &str) -> Option<i64> {
-        self.doubted_against(good_backup_id)
+        self.suspect_backups_compared_to(good_backup_id)
             .find_map(|backup| backup.intact_revision)
     }
 
     /// Returns this installation's backups that are suspected of data loss because they have less
     /// data than the backup `good_backup_id`.
-    pub fn doubted_against(
+    pub fn suspect_backups_compared_to(
         &self,
         good_backup_id: &str,
     ) -> impl Iterator<Item = &Manifest> {
@@ -296,8 +298,10 @@ impl Catalog {
         let late_ms = due_ms.map_or(0, |due_ms| self.now_ms.saturating_sub(due_ms));
         let warnings = [
             self.listing.error.clone().map(Warning::Unreadable),
-            self.not_verified(unverified).map(Warning::NotVerified),
-            (late_ms > LATE_AFTER_MS).then_some(Warning::Late(late_ms / 60_000)),
+            self.verification_failure_message(unverified)
+                .map(Warning::NotVerified),
+            (late_ms > LATE_BACKUP_THRESHOLD_MS)
+                .then_some(Warning::Late(late_ms / 60_000)),
             newest.and_then(|entry| {
                 Some(Warning::Unrestorable {
                     defect: self.defect(&entry.manifest)?,
@@ -312,14 +316,14 @@ impl Catalog {
         warnings
             .into_iter()
             .flatten()
-            .chain(self.earlier_stores())
+            .chain(self.earlier_store_warnings())
             .collect()
     }
 
     /// Returns a message that lists the unencrypted files in the store, if an encryption key is
     /// configured. Anyone with access to the store can read those files.
     #[must_use]
-    pub fn unencrypted(&self) -> Option<String> {
+    pub fn unencrypted_files_message(&self) -> Option<String> {
         let backups = self.listing.backups.iter().map(|entry| &entry.manifest);
         let backups = backups.filter(|backup| {
             !backup.is_encrypted
@@ -337,9 +341,9 @@ impl Catalog {
             segments
                 .map(|segment| segment.until_ms)
                 .max()
-                .map(|until| format!("segments up to {}", super::utc(until))),
+                .map(|until| format!("segments up to {}", super::format_utc(until))),
         );
-        if files.is_empty() || self.service.keys.is_empty() {
+        if files.is_empty() || self.service.encryption_key_ids.is_empty() {
             return None;
         }
         Some(format!(
@@ -355,7 +359,7 @@ impl Catalog {
             .iter()
             .filter(|entry| entry.manifest.is_encrypted)
             .count();
-        (encrypted > 0 && self.service.keys.is_empty()).then(|| {
+        (encrypted > 0 && self.service.encryption_key_ids.is_empty()).then(|| {
             Warning::NotVerified(format!(
                 "AGE_SECRET_KEY is not set any more, so the encrypted backups ({encrypted}) cannot be restored. Put it back \
                  into backup.credentials, or delete those"
@@ -363,7 +367,10 @@ impl Catalog {
         })
     }
 
-    fn not_verified(&self, unverified: Option<&(String, String)>) -> Option<String> {
+    fn verification_failure_message(
+        &self,
+        unverified: Option<&(String, String)>,
+    ) -> Option<String> {
         let newest = self.newest_backup();
         if let Some(error) = newest.and_then(Manifest::verification_error) {
             return Some(format!("The last backup cannot be restored: {error}"));
@@ -383,20 +390,24 @@ impl Catalog {
     pub fn points_before_loss(&self) -> Vec<RecoveryPoint> {
         let mut backups = self.lineage_backups().into_iter();
         let newest = backups.rfind(|entry| entry.is_base() && entry.is_intact());
-        let Some(loss) = newest.and_then(|entry| self.loss(&entry.manifest)) else {
+        let Some(loss) = newest.and_then(|entry| self.suspected_loss(&entry.manifest))
+        else {
             return Vec::new();
         };
-        let mut points = Vec::from_iter(loss.advised);
-        if points.iter().all(|point| point.base.id != loss.better.id) {
-            points.push(loss.better.clone().into());
+        let mut points = Vec::from_iter(loss.advised_point);
+        if points
+            .iter()
+            .all(|point| point.base.id != loss.last_good_backup.id)
+        {
+            points.push(loss.last_good_backup.clone().into());
         }
         points
     }
 
-    fn loss<'a>(&'a self, manifest: &'a Manifest) -> Option<Loss<'a>> {
+    fn suspected_loss<'a>(&'a self, manifest: &'a Manifest) -> Option<Loss<'a>> {
         let doubt = manifest.doubt.as_ref()?;
         let better = &self.get(&doubt.better)?.manifest;
-        if self.is_restored() && !self.is_current(&manifest.cluster_id) {
+        if self.is_cluster_restored() && !self.is_current(&manifest.cluster_id) {
             return None;
         }
         let is_whole_cluster =
@@ -415,25 +426,25 @@ impl Catalog {
         };
         Some(Loss {
             doubt,
-            better,
+            last_good_backup: better,
             is_whole_cluster,
-            advised,
+            advised_point: advised,
         })
     }
 
     fn data_loss_warning(&self, Entry { id, manifest, .. }: &Entry) -> Option<Warning> {
         let Loss {
             doubt,
-            better,
+            last_good_backup: better,
             is_whole_cluster,
-            advised,
-        } = self.loss(manifest)?;
+            advised_point: advised,
+        } = self.suspected_loss(manifest)?;
         let advised = advised.map(|point| point.to_string());
         let (restore, hint) = if is_whole_cluster {
             (advised.unwrap_or(LATEST.to_owned()), "")
         } else {
             let is_located = self.intact_revision(&better.id).is_some();
-            let hint = if !is_located && self.is_continuous(&better.cluster_id) {
+            let hint = if !is_located && self.has_recorded_changes(&better.cluster_id) {
                 " (`backup history` may find a newer recovery point), and then `backup create`"
             } else {
                 ", which keeps later writes, and then `backup create`"
@@ -461,20 +472,22 @@ impl Catalog {
             others.iter().any(|other| {
                 other.timeline == entry.timeline
                     && other.manifest.revision >= entry.manifest.revision
-                    && self.includes(View::Restorable, other)
+                    && self.is_in_view(View::Restorable, other)
             })
         });
         let id = &future_dated.first()?.id;
-        self.deletion_cost(id).is_none().then(|| Warning::Ahead {
-            id: id.clone(),
-            count: future_dated.len(),
-        })
+        self.deletion_cost(id)
+            .is_none()
+            .then(|| Warning::FutureDated {
+                id: id.clone(),
+                count: future_dated.len(),
+            })
     }
 
     /// Returns the warnings about earlier stores that still have recent backups or cannot be read.
     /// Sandboxes of earlier schedulers are skipped: they do not come from a change of
     /// `backup.store`, and their backups are fetched automatically.
-    fn earlier_stores(&self) -> impl Iterator<Item = Warning> {
+    fn earlier_store_warnings(&self) -> impl Iterator<Item = Warning> {
         let mut times: BTreeMap<&String, Vec<u64>> = BTreeMap::new();
         for entry in self.listing.backups.iter() {
             if let Location::Earlier(url) = &entry.location
@@ -488,7 +501,7 @@ impl Catalog {
         }
         times.retain(|_, times| {
             times.iter().any(|at_ms| {
-                self.now_ms.saturating_sub(*at_ms) < STORE_CHANGE_SHOWN_FOR_MS
+                self.now_ms.saturating_sub(*at_ms) < STORE_CHANGE_WARNING_DURATION_MS
             })
         });
         let changed = times.into_iter().map(|(url, times)| Warning::StoreChanged {
@@ -501,7 +514,7 @@ impl Catalog {
                 .iter()
                 .filter(|(url, _)| !url.starts_with(SANDBOX_SCHEME))
                 .cloned()
-                .map(|(url, why)| Warning::EarlierUnreadable { url, why }),
+                .map(|(url, why)| Warning::EarlierStoreUnreadable { url, why }),
         )
     }
 
@@ -521,7 +534,10 @@ impl Catalog {
             );
         }
         caveats.extend(self.segments_without_base());
-        caveats.extend(self.unencrypted().map(|text| format!("{text}.")));
+        caveats.extend(
+            self.unencrypted_files_message()
+                .map(|text| format!("{text}.")),
+        );
         caveats.extend(listing.unreadable_stores.iter().map(|(url, _)| {
             if url.starts_with(SANDBOX_SCHEME) {
                 format!("The earlier store {url} has not been fetched yet, and may have more backups.")
@@ -544,7 +560,7 @@ impl Catalog {
             .chain(segments.map(|segment| segment.until_ms))
             .max()
         {
-            caveats.push(format!("Files up to {} do not record their key, and may need an earlier AGE_SECRET_KEY.", super::utc(until_ms)));
+            caveats.push(format!("Files up to {} do not record their key, and may need an earlier AGE_SECRET_KEY.", super::format_utc(until_ms)));
         }
         caveats
     }

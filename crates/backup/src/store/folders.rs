@@ -18,7 +18,7 @@ const MIN_AGE_MS: u64 = 24 * 3600 * 1000;
 
 /// The time budget of one call of `remove_empty_folders`. With `rclone`, each removal starts a
 /// process, and the verification of a new backup waits for the removals.
-const TIME_PER_CALL: Duration = Duration::from_secs(20);
+const CLEANUP_TIME_LIMIT: Duration = Duration::from_secs(20);
 
 /// How to list and remove the folders of a store, which `object_store` cannot do.
 #[derive(Clone)]
@@ -30,7 +30,7 @@ pub(crate) enum Folders {
     Rclone(Rclone),
 }
 
-fn on_disk(root: &std::path::Path, folder: &Path) -> PathBuf {
+fn disk_path(root: &std::path::Path, folder: &Path) -> PathBuf {
     root.join(folder.as_ref())
 }
 
@@ -49,7 +49,7 @@ impl Folders {
             match self {
                 Folders::None => false,
                 Folders::Disk(root) => {
-                    tokio::fs::remove_dir(on_disk(root, folder)).await.is_ok()
+                    tokio::fs::remove_dir(disk_path(root, folder)).await.is_ok()
                 }
                 Folders::Rclone(rclone) => rclone.remove_folder(folder).await.is_ok(),
             }
@@ -60,12 +60,15 @@ impl Folders {
     }
 
     /// Lists the folders of backups, `CLUSTER/ID`, below the folder of a service.
-    async fn of_backups(&self, service_folder: &Path) -> object_store::Result<Vec<Path>> {
+    async fn list_backup_folders(
+        &self,
+        service_folder: &Path,
+    ) -> object_store::Result<Vec<Path>> {
         match self {
             Folders::None => Ok(Vec::new()),
             Folders::Disk(root) => {
                 let (directory, service_folder) =
-                    (on_disk(root, service_folder), service_folder.clone());
+                    (disk_path(root, service_folder), service_folder.clone());
                 let listing = spawn_blocking(move || {
                     let mut folders = Vec::new();
                     for cluster in names_in(&directory) {
@@ -104,14 +107,14 @@ impl Store {
         let mut folders = self
             .with_response_timeout(
                 STORE_RESPONSE_TIMEOUT,
-                self.folders.of_backups(&self.service),
+                self.folders.list_backup_folders(&self.service),
             )
             .await?;
         folders.retain(|folder| is_old(folder) && !in_use.contains(folder));
         let started = Instant::now();
         let mut has_removed = false;
         for folder in &folders {
-            if started.elapsed() > TIME_PER_CALL {
+            if started.elapsed() > CLEANUP_TIME_LIMIT {
                 return Ok(has_removed);
             }
             (self.fence)()?;

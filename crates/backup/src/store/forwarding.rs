@@ -11,7 +11,7 @@ use crate::Manifest;
 const FORMAT: u32 = 1;
 /// The maximum size of a forwarding note. A larger file was not written by the scheduler, and is
 /// ignored.
-const LIMIT_BYTES: u64 = 16 << 10;
+const MAX_NOTE_BYTES: u64 = 16 << 10;
 
 #[derive(Serialize, Deserialize)]
 struct Forwarding {
@@ -57,13 +57,13 @@ impl Store {
     }
 
     /// The URL of the store that has the backups after `last_backup`, if a readable note names one.
-    pub async fn forwarding(&self, last_backup: &Manifest) -> Option<String> {
+    pub async fn read_forwarding_url(&self, last_backup: &Manifest) -> Option<String> {
         let path = self.forwarding_path(last_backup);
         let file = self
             .with_response_timeout(STORE_RESPONSE_TIMEOUT, self.store.get(&path))
             .await
             .ok()?;
-        if file.meta.size > LIMIT_BYTES {
+        if file.meta.size > MAX_NOTE_BYTES {
             return None;
         }
         let content = self
@@ -109,7 +109,7 @@ mod tests {
                 begun_at_ms,
                 ..Manifest::default()
             };
-            assert_eq!(store.forwarding(&last).await.as_deref(), expected);
+            assert_eq!(store.read_forwarding_url(&last).await.as_deref(), expected);
         }
         assert_eq!(store.state_copies().await.unwrap(), []);
     }

@@ -48,17 +48,17 @@ pub struct ManifestCache(Mutex<CacheState>);
 
 #[derive(Debug, Default)]
 struct CacheState {
-    stores: Stores,
+    stores: ManifestsByStore,
     /// The placeholders for unusable manifests that the last listing produced, by store URL.
     placeholders: BTreeMap<String, Vec<Manifest>>,
     /// Counts the files that stores have listed and the manifests that were read or written.
     /// Callers watch it to detect progress.
-    heard: u64,
+    progress_count: u64,
     has_changed: bool,
 }
 
 /// The cached manifests, by store URL and then by file path.
-type Stores = BTreeMap<String, BTreeMap<String, CachedManifest>>;
+type ManifestsByStore = BTreeMap<String, BTreeMap<String, CachedManifest>>;
 
 /// A cached manifest, with the file metadata that shows whether the file has changed since it was
 /// read.
@@ -114,7 +114,7 @@ fn pins_in(files: &[ObjectMeta]) -> Vec<PinFile> {
     files.iter().filter_map(PinFile::parse).collect()
 }
 
-fn with_fault(manifest: Manifest, fault: Option<Verified>) -> Manifest {
+fn with_archive_fault(manifest: Manifest, fault: Option<Verified>) -> Manifest {
     let has_failed = manifest
         .verified
         .as_ref()
@@ -130,7 +130,7 @@ impl ManifestCache {
     /// Loads the cache from the JSON that [`ManifestCache::to_json_if_changed`] returned. Invalid input gives an empty
     /// cache, so that all manifests are read again.
     #[must_use]
-    pub fn read(text: &[u8]) -> Self {
+    pub fn from_json(text: &[u8]) -> Self {
         ManifestCache(Mutex::new(CacheState {
             stores: serde_json::from_slice(text).unwrap_or_default(),
             ..CacheState::default()
@@ -148,13 +148,13 @@ impl ManifestCache {
     /// Returns a counter that grows with each file that a store lists and each manifest that is
     /// read. It shows whether a slow listing is making progress.
     pub fn progress_count(&self) -> u64 {
-        self.0.lock().heard
+        self.0.lock().progress_count
     }
 
     /// Updates the cache entry of a manifest file. `None` removes the entry.
-    fn note(&self, url: &str, path: &Path, file: Option<CachedManifest>) {
+    fn update_entry(&self, url: &str, path: &Path, file: Option<CachedManifest>) {
         let mut state = self.0.lock();
-        state.heard += 1;
+        state.progress_count += 1;
         state.has_changed = true;
         let id = path.as_ref().rsplit('/').nth(1);
         if let Some(placeholders) = state.placeholders.get_mut(url) {
@@ -208,7 +208,10 @@ impl ManifestCache {
         let state = self.0.lock();
         let files = state.stores.get(url).into_iter().flat_map(BTreeMap::values);
         let manifests = files.filter_map(|it| {
-            Some(with_fault(it.manifest.clone()?, it.archive_fault.clone()))
+            Some(with_archive_fault(
+                it.manifest.clone()?,
+                it.archive_fault.clone(),
+            ))
         });
         let placeholders = state.placeholders.get(url).into_iter().flatten().cloned();
         let mut manifests: Vec<Manifest> = manifests.chain(placeholders).collect();
@@ -243,10 +246,10 @@ impl Store {
     ///
     /// Fails if the current store does not answer.
     pub async fn list_with_problems(&self) -> Result<StoreListing, StoreError> {
-        let files = self.read_new(STORE_RESPONSE_TIMEOUT).await?;
+        let files = self.refresh_cache(STORE_RESPONSE_TIMEOUT).await?;
         let mut pins = vec![(None, pins_in(&files))];
         let mut unreadable_stores = self.not_opened.clone();
-        let reading = self.earlier.iter().map(Store::read_earlier);
+        let reading = self.earlier.iter().map(Store::refresh_earlier_store);
         for (earlier, read) in self.earlier.iter().zip(join_all(reading).await) {
             let url = &earlier.place.url;
             match read {
@@ -266,7 +269,7 @@ impl Store {
         }
         Ok(StoreListing {
             pins: pins.into_iter().flat_map(|(_, files)| files).collect(),
-            unfinished_uploads: UnfinishedUpload::all(&files),
+            unfinished_uploads: UnfinishedUpload::find_all(&files),
             manifests,
             unreadable_stores,
         })
@@ -321,18 +324,18 @@ impl Store {
         manifests
     }
 
-    async fn read_earlier(&self) -> Result<Vec<ObjectMeta>, StoreError> {
+    async fn refresh_earlier_store(&self) -> Result<Vec<ObjectMeta>, StoreError> {
         self.look_for_directory(true, EARLIER_STORE_TIMEOUT).await?;
-        self.read_new(EARLIER_STORE_TIMEOUT).await
+        self.refresh_cache(EARLIER_STORE_TIMEOUT).await
     }
 
     /// Lists the service's files, reads the new and changed manifests into the cache, and returns
     /// all listed files.
-    pub(super) async fn read_new(
+    pub(super) async fn refresh_cache(
         &self,
         response_timeout: Duration,
     ) -> Result<Vec<ObjectMeta>, StoreError> {
-        let files = self.files(response_timeout).await?;
+        let files = self.list_files(response_timeout).await?;
         let is_manifest = |it: &&ObjectMeta| it.location.filename() == Some(MANIFEST);
         let manifests: Vec<&ObjectMeta> = files.iter().filter(is_manifest).collect();
         let url = &self.place.url;
@@ -343,7 +346,7 @@ impl Store {
             .cloned();
         let unread: Vec<ObjectMeta> = unread.collect();
         let reading = stream::iter(unread)
-            .map(|metadata| self.read_file(metadata, response_timeout));
+            .map(|metadata| self.cache_manifest_file(metadata, response_timeout));
         let reading = reading.buffer_unordered(self.concurrency(MAX_CONCURRENT_READS));
         let archived: HashSet<Option<Path>> = reading.try_collect().await?;
         self.known.check_archives(url, &files);
@@ -365,7 +368,7 @@ impl Store {
 
     /// Reads one manifest into the cache. If the file is in an archive storage class, such as S3
     /// Glacier, this returns its path and caches nothing, so that every listing tries again.
-    async fn read_file(
+    async fn cache_manifest_file(
         &self,
         metadata: ObjectMeta,
         response_timeout: Duration,
@@ -375,19 +378,21 @@ impl Store {
             .await
         {
             Err(error) if is_archived(&error.to_string()) => {
-                self.known.note(&self.place.url, &metadata.location, None);
+                self.known
+                    .update_entry(&self.place.url, &metadata.location, None);
                 return Ok(Some(metadata.location));
             }
             read => read?,
         };
         let file = manifest.map(|it| CachedManifest::new(&metadata, it));
-        self.known.note(&self.place.url, &metadata.location, file);
+        self.known
+            .update_entry(&self.place.url, &metadata.location, file);
         Ok(None)
     }
 
     /// Lists all files of the service. The timeout applies to each response separately, because a
     /// long listing takes many responses.
-    async fn files(
+    async fn list_files(
         &self,
         response_timeout: Duration,
     ) -> Result<Vec<ObjectMeta>, StoreError> {
@@ -397,7 +402,7 @@ impl Store {
             .with_response_timeout(response_timeout, listing.try_next())
             .await?
         {
-            self.known.0.lock().heard += 1;
+            self.known.0.lock().progress_count += 1;
             files.push(file);
         }
         Ok(files)
@@ -448,7 +453,7 @@ impl Store {
             manifest: Some(it.clone()),
             ..CachedManifest::default()
         });
-        self.known.note(&self.place.url, path, file);
+        self.known.update_entry(&self.place.url, path, file);
     }
 
     /// Reads the manifest of a backup again, and checks the size of its archive. Returns `None` if
@@ -458,7 +463,7 @@ impl Store {
     /// # Errors
     ///
     /// Fails if the store does not answer.
-    pub async fn read_again(
+    pub async fn reload_manifest(
         &self,
         cached: &Manifest,
     ) -> Result<Option<Manifest>, StoreError> {
@@ -486,7 +491,7 @@ impl Store {
         Ok(read.flatten().map(|it| Manifest {
             doubt: cached.doubt.clone(),
             earlier_store: cached.earlier_store.clone(),
-            ..with_fault(it.clone(), archive_fault(&it, size))
+            ..with_archive_fault(it.clone(), archive_fault(&it, size))
         }))
     }
 }

@@ -12,10 +12,10 @@ use serde_json::Value;
 
 use super::{STORE_RESPONSE_TIMEOUT, Store, StoreError};
 use crate::Manifest;
-use crate::catalog::{TimelineId, utc};
+use crate::catalog::{TimelineId, format_utc};
 
 const PREFIX: &str = "pin.";
-const NO_END: &str = "never";
+const NO_EXPIRY: &str = "never";
 
 /// A pin file that is in the store, or is about to be written.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,7 +39,7 @@ impl PinFile {
         let reason = reason.as_str().unwrap_or_default();
         let end = pin
             .ends_at_ms
-            .map_or(NO_END.to_owned(), |end| end.to_string());
+            .map_or(NO_EXPIRY.to_owned(), |end| end.to_string());
         let mut name = format!("{PREFIX}{reason}.{installation}.{end}");
         if let Some(revision) = pin.revision {
             name += &format!(".r{revision}");
@@ -61,7 +61,7 @@ impl PinFile {
         let reason = serde_json::from_value(Value::from(fields.next()?)).ok()?;
         let installation = TimelineId::new(fields.next()?);
         let ends_at_ms = match fields.next()? {
-            NO_END => None,
+            NO_EXPIRY => None,
             end => Some(end.parse().ok()?),
         };
         let mut pin = BackupPin::new(backup, reason, ends_at_ms);
@@ -97,7 +97,7 @@ impl Store {
     ) -> Result<(), StoreError> {
         let (store, path) = (self.of(backup), self.pin_path(backup, file));
         (store.fence)()?;
-        let content = file.pin.describe(utc) + "\n";
+        let content = file.pin.describe(format_utc) + "\n";
         let put = store.store.put(&path, content.into());
         store
             .with_response_timeout(STORE_RESPONSE_TIMEOUT, put)

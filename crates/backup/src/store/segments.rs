@@ -26,7 +26,7 @@ use crate::encryption::{self, Encrypting};
 
 /// Appended to the service name to form the folder of the segments. No service name contains `@`,
 /// so the folder cannot clash with that of another service.
-const SUFFIX: &str = "@segments";
+const FOLDER_SUFFIX: &str = "@segments";
 /// The timeout for uploading or downloading one segment. It is enough for 8 MB at 30 kB/s.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(300);
 const READ_AHEAD_BYTES: u64 = 8 << 20;
@@ -89,7 +89,7 @@ impl Segment {
         )
     }
 
-    fn of(file: &ObjectMeta) -> Option<Self> {
+    fn from_listed_file(file: &ObjectMeta) -> Option<Self> {
         let name = file.location.filename()?;
         let mut numbers = name.split_once('.')?.0.split('-');
         let mut segment = Segment {
@@ -109,7 +109,7 @@ impl Segment {
 
 impl Store {
     fn segment_folder(&self) -> Path {
-        let service = self.service.to_string() + SUFFIX;
+        let service = self.service.to_string() + FOLDER_SUFFIX;
         Path::parse(&service).unwrap_or_else(|_| service.into())
     }
 
@@ -121,7 +121,7 @@ impl Store {
     #[must_use]
     pub fn segment_directory(&self) -> Option<PathBuf> {
         let mut directory = self.directory.clone()?.into_os_string();
-        directory.push(SUFFIX);
+        directory.push(FOLDER_SUFFIX);
         Some(directory.into())
     }
 
@@ -138,7 +138,8 @@ impl Store {
             .await?
         {
             let cluster_id = file.location.as_ref().rsplit('/').nth(1);
-            if let Some((id, segment)) = cluster_id.zip(Segment::of(&file)) {
+            if let Some((id, segment)) = cluster_id.zip(Segment::from_listed_file(&file))
+            {
                 all.entry(id.to_owned()).or_default().push(segment);
             }
         }

@@ -15,7 +15,7 @@ use super::{STORE_RESPONSE_TIMEOUT, Store, StoreError, read_whole};
 
 /// The maximum size of a state copy. A larger file was not written by the scheduler, and is
 /// ignored.
-const LIMIT_BYTES: u64 = 4 << 20;
+const MAX_COPY_BYTES: u64 = 4 << 20;
 
 /// Identifies a copy of the scheduler's state. `Display` prints its file name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -56,7 +56,7 @@ impl Store {
                 .filename()
                 .and_then(|name| name.split_once('-'))
                 && let Ok(number) = number.parse()
-                && file.size <= LIMIT_BYTES
+                && file.size <= MAX_COPY_BYTES
             {
                 let id = StateCopyId {
                     installation: installation.to_owned(),

@@ -88,8 +88,8 @@ async fn a_backup_exists_when_it_is_whole() {
     std::fs::create_dir(&damaged).unwrap();
     std::fs::write(damaged.join(MANIFEST), "").unwrap();
     assert_eq!(store.list().await.unwrap(), std::slice::from_ref(&second));
-    assert_eq!(store.read_again(&second).await.unwrap(), Some(second));
-    assert_eq!(store.read_again(&first).await.unwrap(), None);
+    assert_eq!(store.reload_manifest(&second).await.unwrap(), Some(second));
+    assert_eq!(store.reload_manifest(&first).await.unwrap(), None);
 }
 
 #[tokio::test]
@@ -275,7 +275,7 @@ async fn backups_of_an_earlier_store_stay_visible() {
     assert_eq!(listed[1], new);
     assert_eq!(listed[0].id, old.id);
     assert!(store.location(&listed[0]).contains("/old/"));
-    let found = &store.read_again(&listed[0]).await.unwrap().unwrap();
+    let found = &store.reload_manifest(&listed[0]).await.unwrap().unwrap();
     let data = Unpacker::default().unpack(&read(&store, found, 0).await);
     assert_eq!(data.unwrap(), b"old");
     // An interrupted copy to the present store does not hide it.
@@ -443,7 +443,7 @@ async fn ten_thousand_backups_in_a_slow_store() {
     let known = Arc::new(ManifestCache::default());
     let read = async |known: &Arc<ManifestCache>| {
         let before = known.progress_count();
-        store(known).read_new(SILENT_FOR).await.unwrap();
+        store(known).refresh_cache(SILENT_FOR).await.unwrap();
         assert_eq!(store(known).cached_manifests(&[]).len() as u64, COUNT);
         known.progress_count() - before - COUNT
     };
@@ -453,7 +453,7 @@ async fn ten_thousand_backups_in_a_slow_store() {
     let text = known.to_json_if_changed().unwrap();
     assert_eq!(known.to_json_if_changed(), None);
     // One is new. Another process goes on with what this one has read.
-    let known = Arc::new(ManifestCache::read(&text));
+    let known = Arc::new(ManifestCache::from_json(&text));
     let verified = Manifest {
         revision: 8,
         ..manifest(&id(NOW))
@@ -468,7 +468,7 @@ async fn ten_thousand_backups_in_a_slow_store() {
         ..ThrottleConfig::default()
     };
     slow.config_mut(|config| *config = silent);
-    let why = store(&known).read_new(SILENT_FOR).await.err().unwrap();
+    let why = store(&known).refresh_cache(SILENT_FOR).await.err().unwrap();
     let why = why.to_string();
     assert_eq!(why, format!("{url} did not answer within {SILENT_FOR:?}"));
 }

@@ -11,7 +11,7 @@ use object_store::path::Path;
 use super::{ARCHIVE, DELETED_AT_ONCE, MANIFEST, Store, StoreError, placeholders};
 
 /// How long an unfinished upload must have been without a manifest before it counts as abandoned.
-const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
+const ABANDONED_UPLOAD_AGE: Duration = Duration::from_secs(24 * 3600);
 
 /// An unfinished upload of an archive, under a temporary name. An archive that has its final name
 /// may be intact, so it never counts as unfinished, even without a manifest.
@@ -28,7 +28,7 @@ impl UnfinishedUpload {
         self.path.as_ref().rsplit('/').nth(2).unwrap_or_default()
     }
 
-    pub(super) fn all(files: &[ObjectMeta]) -> Vec<UnfinishedUpload> {
+    pub(super) fn find_all(files: &[ObjectMeta]) -> Vec<UnfinishedUpload> {
         let paths = files.iter().map(|it| &it.location);
         let manifests = paths.filter(|it| it.filename() == Some(MANIFEST));
         let folders_with_manifest: HashSet<Option<Path>> =
@@ -60,7 +60,7 @@ impl Store {
         now_ms: u64,
         first_seen: &mut BTreeMap<String, u64>,
     ) -> Vec<Result<(), StoreError>> {
-        let cutoff_ms = now_ms.saturating_sub(ABANDONED_AFTER.as_millis() as u64);
+        let cutoff_ms = now_ms.saturating_sub(ABANDONED_UPLOAD_AGE.as_millis() as u64);
         // The key includes the file's size, so the wait starts over while an upload is still
         // growing.
         let uploads = uploads.iter();

@@ -47,8 +47,8 @@ fn what_is_covered() {
         let found = with_timeline(bases, segments, head, |timeline| {
             let ranges = timeline.ranges().into_iter().map(|range| {
                 let gap = timeline.gap_after(&range).map(|gap| {
-                    let cause = gap.damaged.map_or("missing", |_| "damaged");
-                    format!(", {cause} {}", format_range(&gap.cost))
+                    let cause = gap.damaged_segment.map_or("missing", |_| "damaged");
+                    format!(", {cause} {}", format_range(&gap.lost_range))
                 });
                 format_range(&range) + &gap.unwrap_or_default()
             });
@@ -85,7 +85,7 @@ fn how_a_moment_is_built() {
             (21, None),
         ] {
             let found = timeline.base_for(revision, None).map(|base| {
-                let chain = timeline.chain(base.revision, revision).unwrap();
+                let chain = timeline.segment_chain(base.revision, revision).unwrap();
                 (base.revision, chain.iter().map(|it| it.first).collect())
             });
             assert_eq!(found, expected, "{revision}");
@@ -96,7 +96,7 @@ fn how_a_moment_is_built() {
             [49, 50, 89, 90].map(after),
             [Some(2), Some(6), Some(6), None]
         );
-        assert_eq!(timeline.end().unwrap().revision, 20);
+        assert_eq!(timeline.resume_position().unwrap().revision, 20);
     });
 }
 
@@ -107,7 +107,9 @@ fn when_a_full_backup_is_due() {
             is_enabled,
             revision,
         });
-        with_timeline(bases, &[(4, 5)], Some((head, 0)), |it| it.due(auth, now_ms))
+        with_timeline(bases, &[(4, 5)], Some((head, 0)), |it| {
+            it.full_backup_due(auth, now_ms)
+        })
     };
     assert_eq!(due(&[3], 5, (false, 4), 99), None);
     assert_eq!(
@@ -158,7 +160,13 @@ fn what_the_window_needs() {
     let check = |bases: &[i64], since_ms, backups: &[&str], after| {
         with_timeline(bases, &segments, None, |timeline| {
             let backups = backups.to_vec();
-            assert_eq!(timeline.needed(since_ms), RetainedFiles { backups, after });
+            assert_eq!(
+                timeline.files_to_retain(since_ms),
+                RetainedFiles {
+                    backups,
+                    segments_after_revision: after
+                }
+            );
         });
     };
     check(&[3, 7, 14], 0, &["3", "14"], 0);
@@ -192,7 +200,7 @@ fn a_moment_has_the_users_of_its_time() {
             [Some(54), Some(55), None].map(base),
             ["5", "new users", "new users"]
         );
-        assert_eq!(timeline.needed(0).backups, ["3", "new users"]);
+        assert_eq!(timeline.files_to_retain(0).backups, ["3", "new users"]);
     });
 }
 
@@ -205,9 +213,9 @@ fn the_window_moves_on_if_only_the_newest_backup_is_kept_otherwise() {
         bases.push(now);
         let since = (now - 7 * day).max(0);
         with_timeline(&bases.clone(), &segments.clone(), None, |timeline| {
-            let needed = timeline.needed(10 * since.unsigned_abs());
+            let needed = timeline.files_to_retain(10 * since.unsigned_abs());
             bases.retain(|it| *it == now || needed.backups.contains(&&*it.to_string()));
-            segments.retain(|it| it.1 > needed.after);
+            segments.retain(|it| it.1 > needed.segments_after_revision);
         });
         let ranges = with_timeline(&bases, &segments, None, |it| it.ranges());
         assert!(

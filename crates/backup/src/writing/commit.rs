@@ -27,10 +27,10 @@ const CONFIRMATION_INTERVAL: Duration = Duration::from_secs(1);
 /// The store and the folder that one backup is written to.
 pub(crate) struct Destination {
     pub(crate) store: Arc<dyn ObjectStore>,
-    pub(crate) place: Arc<Place>,
+    pub(crate) store_location: Arc<Place>,
     pub(crate) folder: Path,
     /// How to remove `folder` from this kind of store, if the backup is rolled back.
-    pub(crate) folders: Folders,
+    pub(crate) folder_layout: Folders,
     /// The check that guards each deletion. It fails once another scheduler may have taken over the
     /// store.
     pub(crate) fence: Arc<dyn Fn() -> Result<(), StoreError> + Send + Sync>,
@@ -59,7 +59,7 @@ impl Destination {
             if report.is_closed() {
                 self.roll_back(&archive).await;
             } else if let Err(error) = completed {
-                let _ = report.send(Err(self.place.explain_writing(error)));
+                let _ = report.send(Err(self.store_location.explain_writing(error)));
             } else if let Err(error) =
                 self.publish(&manifest, &archive, stored_bytes).await
             {
@@ -82,11 +82,13 @@ impl Destination {
         stored_bytes: u64,
     ) -> Result<(), StoreError> {
         let put = put_manifest(&*self.store, &self.folder, manifest).await;
-        put.map_err(|why| self.place.explain(why))?;
+        put.map_err(|why| self.store_location.explain(why))?;
         // Confirm the backup with a listing, because that is how a restore would find it.
         for _ in 0..CONFIRMATION_ATTEMPTS {
             let found = self.store.list(Some(&self.folder)).try_collect();
-            let found: Vec<_> = found.await.map_err(|why| self.place.explain(why))?;
+            let found: Vec<_> = found
+                .await
+                .map_err(|why| self.store_location.explain(why))?;
             let size = |name| {
                 let mut files = found.iter();
                 let file = files.find(|file| file.location.filename() == Some(name));
@@ -97,7 +99,9 @@ impl Destination {
             }
             sleep(CONFIRMATION_INTERVAL).await;
         }
-        Err(StoreError::NotFoundAgain(self.place.url_of(&self.folder)))
+        Err(StoreError::NotFoundAgain(
+            self.store_location.url_of(&self.folder),
+        ))
     }
 
     /// Deletes the files of a backup that has failed or was cancelled.
@@ -116,6 +120,6 @@ impl Destination {
                 Ok(Err(_)) | Err(_) => return,
             }
         }
-        self.folders.remove(&self.folder).await;
+        self.folder_layout.remove(&self.folder).await;
     }
 }

@@ -20,7 +20,7 @@ enum State<T> {
     Busy(JoinHandle<io::Result<(Box<T>, Vec<u8>)>>),
     /// A chunk has been lost, because its transformation failed or the caller was cancelled. All
     /// further calls fail.
-    Broken,
+    Failed,
 }
 
 impl<T: Transform> Stage<T> {
@@ -44,10 +44,10 @@ impl<T: Transform> Stage<T> {
 
     /// Returns the transform, and the output for the last chunk.
     pub(super) async fn finish(&mut self) -> io::Result<(Box<T>, Vec<u8>)> {
-        match std::mem::replace(&mut self.0, State::Broken) {
+        match std::mem::replace(&mut self.0, State::Failed) {
             State::Idle(transform) => Ok((transform, Vec::new())),
             State::Busy(job) => job.await?,
-            State::Broken => Err(io::Error::other("an earlier write has failed")),
+            State::Failed => Err(io::Error::other("an earlier write has failed")),
         }
     }
 }

@@ -111,8 +111,8 @@ struct Injector {
     fault: Fault,
     /// How many more requests succeed before the fault is injected.
     countdown: AtomicIsize,
-    has_struck: watch::Sender<bool>,
-    is_dropped: Notify,
+    has_injected: watch::Sender<bool>,
+    caller_dropped: Notify,
 }
 
 impl Injector {
@@ -124,14 +124,14 @@ impl Injector {
         if countdown > 0 || countdown < 0 && self.fault != Fault::Hangs {
             return request.await;
         }
-        self.has_struck.send_replace(true);
+        self.has_injected.send_replace(true);
         match self.fault {
             Fault::Fails => request.await.and(Err(object_store::Error::Generic {
                 store: "test",
                 source: "injected".into(),
             })),
             Fault::IsLate => {
-                self.is_dropped.notified().await;
+                self.caller_dropped.notified().await;
                 request.await
             }
             Fault::Hangs => std::future::pending().await,
@@ -151,8 +151,8 @@ fn inject(
     let injector = Arc::new(Injector {
         fault,
         countdown: successful_requests.into(),
-        has_struck: watch::Sender::default(),
-        is_dropped: Notify::new(),
+        has_injected: watch::Sender::default(),
+        caller_dropped: Notify::new(),
     });
     let layer = |inner| Arc::new(Faulty(inner, Arc::clone(&injector))) as _;
     (store.clone().with_layer(layer), injector)
@@ -269,14 +269,14 @@ fn a_backup_that_fails_or_is_dropped_at_any_request_leaves_no_manifest_and_no_ta
                 for request in 0..requests {
                     let case = format!("request {request} of {requests} {fault:?}");
                     let (faulty, injector) = inject(&store, fault, request);
-                    let mut has_injected = injector.has_struck.subscribe();
+                    let mut has_injected = injector.has_injected.subscribe();
                     let is_late =
                         has_injected.wait_for(|has| *has && fault == Fault::IsLate);
                     tokio::select! {
                         written = write(&faulty, &data, PIECE_BYTES) => {
-                            assert!(written.is_err() && *injector.has_struck.borrow(), "{case}");
+                            assert!(written.is_err() && *injector.has_injected.borrow(), "{case}");
                         }
-                        _ = is_late => injector.is_dropped.notify_one(),
+                        _ = is_late => injector.caller_dropped.notify_one(),
                     }
                     wait_until_no_task_is_left().await;
                     assert_eq!(store.list().await.unwrap(), [], "{case}");
@@ -381,7 +381,7 @@ async fn a_scheduler_that_is_fenced_meanwhile_withdraws_nothing() {
     // Fail the second request, which writes the manifest.
     let (faulty, injector) = inject(&store, Fault::Fails, 1);
     let fenced = faulty.fenced(move || {
-        if *injector.has_struck.borrow() {
+        if *injector.has_injected.borrow() {
             return Err(StoreError::Store("fenced".to_owned()));
         }
         Ok(())

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use tokio::task::{JoinHandle, spawn_blocking};
 
-const FLUSH_EVERY_BYTES: u64 = 32 << 20;
+const FLUSH_INTERVAL_BYTES: u64 = 32 << 20;
 
 pub(super) struct Writeback {
     /// The directory of the backup. All files in it are flushed, because `object_store` chooses the
@@ -28,8 +28,8 @@ impl Writeback {
 
     /// Starts a flush in the background if enough bytes were written since the previous flush, and
     /// that flush has finished. This never waits for the disk.
-    pub(super) async fn advance(&mut self, stored_bytes: u64) -> io::Result<()> {
-        let is_due = stored_bytes >= self.flushed_bytes + FLUSH_EVERY_BYTES;
+    pub(super) async fn flush_if_due(&mut self, stored_bytes: u64) -> io::Result<()> {
+        let is_due = stored_bytes >= self.flushed_bytes + FLUSH_INTERVAL_BYTES;
         if is_due && self.flush.as_ref().is_none_or(JoinHandle::is_finished) {
             self.finish().await?;
             self.flushed_bytes = stored_bytes;

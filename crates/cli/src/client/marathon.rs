@@ -139,7 +139,7 @@ impl TryFrom<String> for Version {
 
 /// The text in a Mesos failure message that shows exit code 74, with which the scheduler exits when
 /// its state store fails.
-const STATE_STORE_FAILED: &str = "status 74";
+const STATE_STORE_FAILURE_TEXT: &str = "status 74";
 
 impl App {
     fn deployment(self) -> Deployment {
@@ -227,7 +227,9 @@ impl Deployment {
                  - It finds a new scheduler within half a minute. If the scheduler's agent has died, Marathon \
                  starts another one after five minutes"
             ),
-            Deployment::Down { reason, .. } if reason.contains(STATE_STORE_FAILED) => {
+            Deployment::Down { reason, .. }
+                if reason.contains(STATE_STORE_FAILURE_TEXT) =>
+            {
                 format!(
                     "The scheduler of '{service}' cannot use its state in ZooKeeper. Marathon reports: {}.\n{read_log}\n\
                  - Check ZooKeeper. Marathon keeps starting the scheduler, and members that run are not affected",

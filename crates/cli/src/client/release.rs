@@ -12,7 +12,7 @@ use super::request::status_request;
 use crate::failure::Failure;
 
 /// The first major version whose scheduler refuses unknown parameters.
-const OLDEST_MAJOR: u32 = 2;
+const MIN_MAJOR_VERSION: u32 = 2;
 
 /// The part of `/v1/status` that every release sends.
 #[derive(Deserialize)]
@@ -35,7 +35,7 @@ impl Client {
         let Release { version } = answer.parse()?;
         let major = version.split('.').next().unwrap_or_default();
         match major.parse::<u32>() {
-            Ok(major) if major >= OLDEST_MAJOR => {
+            Ok(major) if major >= MIN_MAJOR_VERSION => {
                 self.checked_base.get_or_init(|| base.clone());
                 Ok(())
             }

@@ -77,7 +77,7 @@ pub(super) fn print_dry_run(output: &Output, answer: &Answer) -> Result<(), Fail
 }
 
 /// Sends a dry-run request whose response has only a message, and prints the result.
-pub(super) async fn ask_dry_run(
+pub(super) async fn send_dry_run(
     request: &impl ApiRequest<Response = Message>,
     context: &Context<'_>,
 ) -> Result<(), Failure> {

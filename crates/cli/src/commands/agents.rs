@@ -56,15 +56,21 @@ pub(super) async fn run(
             pods::dry_run(&Request::of(&request), &sentence, context).await
         }
         AgentCommand::Gone { request, yes, wait } => {
-            let answer = gone(&context.client()?, &request, yes).await?;
+            let answer = mark_gone(&context.client()?, &request, yes).await?;
             output.answer(&answer, |done: AgentCommandResult| done.message)?;
-            super::operations::wait_if(wait, &answer, pods::PLAN, context).await
+            super::operations::wait_if_requested(
+                wait,
+                &answer,
+                pods::RECOVERY_PLAN,
+                context,
+            )
+            .await
         }
         AgentCommand::Drain { request, wait } if wait.is_set => {
             drain(
                 &context.client()?,
                 &request,
-                &context.waiting(pods::PLAN),
+                &context.wait_settings(pods::RECOVERY_PLAN),
                 output,
             )
             .await
@@ -76,7 +82,7 @@ pub(super) async fn run(
             } else {
                 (
                     format!("{} is being drained.", request.host),
-                    Hint::Watch(pods::PLAN),
+                    Hint::Watch(pods::RECOVERY_PLAN),
                 )
             };
             accepted::print(output, &answer, &sentence, hint)
@@ -124,7 +130,7 @@ fn row(agent: &Agent) -> [Cell; 5] {
 
 /// Runs `agent gone`. Without `--yes`, it first shows the consequences from a dry run, and asks for
 /// confirmation.
-pub(crate) async fn gone(
+pub(crate) async fn mark_gone(
     client: &Client,
     request: &MarkAgentGone,
     yes: Yes,

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use etcd_api::backup_id::is_recovery_point;
 use etcd_api::backups::{Backup, BackupOverview, BackupState, RecoveryRange};
-use etcd_api::keys::size;
+use etcd_api::keys::format_size;
 use etcd_api::requests::backups::{
     ArchiveFormat, CreateBackup, DeleteBackup, DownloadBackup, GetBackup, ImportBackup,
     ListBackups,
@@ -21,7 +21,7 @@ use crate::failure::Failure;
 use crate::other_tools;
 use crate::output::progress::{Progress, Row};
 use crate::output::table::{self, Cell};
-use crate::output::terminal::{can_ask, confirm, progress};
+use crate::output::terminal::{can_prompt, confirm, show_progress_line};
 use crate::output::utc;
 use crate::output::{Output, Paint, Tone};
 
@@ -101,7 +101,7 @@ async fn delete(
             )
         });
     }
-    if can_ask() && !yes.is_set {
+    if can_prompt() && !yes.is_set {
         let backup = get(client, &request.id).await?;
         let mut reasons =
             pins_of(&overview(client).await, &backup.id) + &notes_of(&backup);
@@ -232,7 +232,7 @@ async fn poll(client: &Client, id: &str) -> Result<Backup, Failure> {
                     && away_since.get_or_insert_with(Instant::now).elapsed()
                         < patience =>
             {
-                progress("waiting for a scheduler");
+                show_progress_line("waiting for a scheduler");
                 tokio::time::sleep(LOOK_EVERY).await;
             }
             result => return result,
@@ -251,12 +251,12 @@ async fn follow(client: &Client, mut backup: Backup) -> Result<Backup, Failure> 
     while backup.state == BackupState::Running {
         let copied = format!(
             "{} of {}",
-            size(backup.copied_bytes),
-            size(backup.database_bytes)
+            format_size(backup.copied_bytes),
+            format_size(backup.database_bytes)
         );
         display.show(vec![
             Row::working("backup", "copying data", &copied)
-                .with_count(backup.copied_bytes, backup.database_bytes),
+                .with_percent_done(backup.copied_bytes, backup.database_bytes),
         ]);
         tokio::time::sleep(LOOK_AT_COPY_EVERY).await;
         backup = poll(client, &backup.id).await?;
@@ -336,9 +336,9 @@ pub(crate) async fn upload(
         bytes: length,
         plain_copy: is_plain_copy,
     });
-    progress("sending the data");
+    show_progress_line("sending the data");
     let imported = client.upload(&request, data).await;
-    progress("");
+    show_progress_line("");
     require_complete(imported?)
 }
 
@@ -352,7 +352,7 @@ async fn start_when_free(client: &Client, request: &Request) -> Result<Backup, F
                     && busy.code.as_deref() != Some(etcd_api::status::STOPPED)
                     && attempts.next().is_some() =>
             {
-                progress(&busy.text);
+                show_progress_line(&busy.text);
                 tokio::time::sleep(LOOK_EVERY).await;
             }
             begun => return begun,
@@ -403,8 +403,8 @@ async fn download(client: &Client, id: &str, to: &OutputFile) -> Result<Backup, 
                         received += piece.len() as u64;
                         part.write(piece)?;
                         display.show(vec![
-                            Row::working("backup", "downloading", &size(received))
-                                .with_count(received, total),
+                            Row::working("backup", "downloading", &format_size(received))
+                                .with_percent_done(received, total),
                         ]);
                     }
                     Ok(None) => break None,
@@ -482,8 +482,8 @@ pub(crate) fn drawn(backup: &Backup) -> String {
             "archive: {}\nrevision: {} or later\nsize: {}, archive {}\nsha256: {}\nfrom: {}, etcd {}, cluster {}\n",
             content.location,
             content.revision,
-            size(backup.database_bytes),
-            size(content.archive_bytes),
+            format_size(backup.database_bytes),
+            format_size(content.archive_bytes),
             content.archive_sha256,
             if content.pod.is_empty() {
                 "elsewhere"
@@ -655,7 +655,7 @@ fn row(backup: &Backup) -> [Cell; 7] {
         Cell::plain(&backup.id),
         state,
         verified,
-        Cell::plain(size(backup.database_bytes)),
+        Cell::plain(format_size(backup.database_bytes)),
         Cell::maybe(revision.as_deref()),
         Cell::maybe(content.map(|it| etcd_version(backup, &it.etcd_version))),
         Cell::plain(match &backup.label {

@@ -23,10 +23,10 @@ pub(super) async fn run(
     context: &Context<'_>,
 ) -> Result<(), Failure> {
     match command {
-        ConfigCommand::List(request) => context.show_as_is(&request).await,
-        ConfigCommand::Show(request) => context.show_as_is(&request).await,
-        ConfigCommand::Target(request) => context.show_as_is(&request).await,
-        ConfigCommand::TargetId(request) => context.show_as_is(&request).await,
+        ConfigCommand::List(request) => context.show_json(&request).await,
+        ConfigCommand::Show(request) => context.show_json(&request).await,
+        ConfigCommand::Target(request) => context.show_json(&request).await,
+        ConfigCommand::TargetId(request) => context.show_json(&request).await,
         ConfigCommand::Diff(request) => {
             let shown = context.show(&request, |diff| match &diff.changes[..] {
                 [] => "The two configurations are the same.".to_owned(),

@@ -19,7 +19,7 @@ pub(crate) fn non_empty_env_var(name: &str) -> Option<String> {
 
 /// The global options, the way the CLI was invoked, and the output settings.
 pub(crate) struct Context<'a> {
-    pub(crate) common: &'a Common,
+    pub(crate) global_options: &'a Common,
     /// The name under which the CLI was invoked, and its arguments.
     pub(crate) call: &'a Call,
     pub(crate) output: &'a Output,
@@ -31,25 +31,25 @@ impl Context<'_> {
         let settings = dcos_config::variables(&non_empty_env_var);
         let settings =
             |name: &str| non_empty_env_var(name).or_else(|| settings.get(name).cloned());
-        let address = address::find(self.common, self.call, &settings)?;
+        let address = address::find(self.global_options, self.call, &settings)?;
         let identity = settings("ETCDFW_CERT_FILE").map(PathBuf::from);
-        Client::new(address, identity.as_deref(), self.common)
+        Client::new(address, identity.as_deref(), self.global_options)
     }
 
     /// Returns the command prefix with which the operator invokes this CLI for the same service.
     /// Messages use it to suggest commands.
     pub(super) fn invocation(&self) -> String {
-        match &self.common.name {
+        match &self.global_options.name {
             Some(name) => format!("{} --name={name}", self.call.typed()),
             None => self.call.typed(),
         }
     }
 
     /// Returns the settings with which `--wait` follows the progress of `plan`.
-    pub(super) fn waiting(&self, plan: &str) -> WaitSettings {
+    pub(super) fn wait_settings(&self, plan: &str) -> WaitSettings {
         WaitSettings {
             plan: plan.to_owned(),
-            time_limit: self.common.timeout,
+            time_limit: self.global_options.timeout,
             json: self.output.json,
             verbose: self.output.verbose,
         }
@@ -68,7 +68,7 @@ impl Context<'_> {
 
     /// Sends a request, and prints the JSON response without converting it to text, as the DC/OS
     /// SDK's CLI does.
-    pub(super) async fn show_as_is(
+    pub(super) async fn show_json(
         &self,
         request: &impl ApiRequest,
     ) -> Result<(), Failure> {

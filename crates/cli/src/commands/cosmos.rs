@@ -19,7 +19,7 @@ use crate::client::marathon::Deployment;
 use crate::client::request::{Request, status_request};
 use crate::commands::deployment::RestartDetection;
 use crate::commands::update::UpdateArgs;
-use crate::commands::update::rollout::Accepted;
+use crate::commands::update::rollout::OptionsAcceptance;
 use crate::commands::{deployment, update};
 use crate::failure::Failure;
 use crate::output::tree;
@@ -91,7 +91,7 @@ pub(crate) async fn update(
     typed: &str,
     output: &Output,
     timeout: Option<std::time::Duration>,
-) -> Result<Accepted, Failure> {
+) -> Result<OptionsAcceptance, Failure> {
     let (is_cancel, is_dry_run) = (args.is_cancel, args.dry_run);
     let version = args.package_version.as_deref();
     let mut options = match is_cancel {
@@ -134,7 +134,7 @@ pub(crate) async fn update(
     {
         return output
             .print(&pretty(preview)?)
-            .map(|()| Accepted::Unchanged);
+            .map(|()| OptionsAcceptance::Unchanged);
     }
     if version.is_some() && !is_in_force {
         text = format!("{text}\n\n{OTHER_PACKAGE}");
@@ -143,10 +143,10 @@ pub(crate) async fn update(
         let result = etcd_api::Message { message: text };
         return output
             .dry_run(&result, |result| result.message.clone())
-            .map(|()| Accepted::Unchanged);
+            .map(|()| OptionsAcceptance::Unchanged);
     }
     if is_in_force && !output.json {
-        return output.prose(&text).map(|()| Accepted::Unchanged);
+        return output.prose(&text).map(|()| OptionsAcceptance::Unchanged);
     }
     if is_in_force {
         // Scripts get the fields of Cosmos' answer to an update.
@@ -155,7 +155,7 @@ pub(crate) async fn update(
         answer = merged(answer, &json!({"marathonDeploymentId": null}));
         return output
             .print(&pretty(&answer)?)
-            .map(|()| Accepted::Unchanged);
+            .map(|()| OptionsAcceptance::Unchanged);
     }
     let restarts = preview
         .as_ref()
@@ -181,7 +181,7 @@ pub(crate) async fn update(
         .ask(&Request::cosmos("update", body.to_string()))
         .await?;
     output.prose(&if output.json { laid_out(&answer) } else { text })?;
-    Ok(Accepted::ByCosmos {
+    Ok(OptionsAcceptance::ByCosmos {
         restart,
         old_target_id: change.map(|change| change.previous_id),
     })
@@ -245,7 +245,7 @@ impl Update<'_> {
     /// Asks the scheduler, and completes `options` to what Cosmos has to get.
     async fn plan_options(&self, options: &mut Value) -> Result<Plan, Failure> {
         let present = describe(self.client, self.service).await?;
-        *options = etcd_config::for_package(options);
+        *options = etcd_config::to_package_format(options);
         let kept = match self.args.replace {
             true => None,
             // DC/OS may keep options that the scheduler refused. They come again with
@@ -264,7 +264,7 @@ impl Update<'_> {
             self.refuse_if_undelivered()?;
         }
         let started = update::started(self.args, self.typed);
-        let differences = present.differences(&whole);
+        let differences = present.changed_options(&whole);
         let mut for_scheduler = present.with_restored_defaults(&whole);
         let moves_scheduler = differences
             .iter()

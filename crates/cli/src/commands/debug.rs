@@ -127,7 +127,7 @@ pub(super) async fn run(
                 &request,
                 tasks,
                 &sentence,
-                Hint::watch_unless(wait.is_set, pods::PLAN),
+                Hint::watch_unless(wait.is_set, pods::RECOVERY_PLAN),
                 wait,
                 context,
             )
@@ -135,13 +135,13 @@ pub(super) async fn run(
         }
         DebugCommand::Config(command) => config::run(command, context).await,
         DebugCommand::State(DebugStateCommand::FrameworkId(request)) => {
-            context.show_as_is(&request).await
+            context.show_json(&request).await
         }
         DebugCommand::State(DebugStateCommand::Properties(request)) => {
-            context.show_as_is(&request).await
+            context.show_json(&request).await
         }
         DebugCommand::State(DebugStateCommand::Property(request)) => {
-            context.show_as_is(&request).await
+            context.show_json(&request).await
         }
         DebugCommand::State(DebugStateCommand::RefreshCache) => {
             let message =
@@ -149,17 +149,17 @@ pub(super) async fn run(
             context.output.print(&pretty(&json!({"message": message}))?)
         }
         DebugCommand::DismissMigration(request) if request.dry_run => {
-            accepted::ask_dry_run(&request, context).await
+            accepted::send_dry_run(&request, context).await
         }
         DebugCommand::DismissMigration(request) => {
             context.show(&request, |answer| answer.message).await
         }
-        DebugCommand::Offers(request) => context.show_as_is(&request).await,
-        DebugCommand::Plans(request) => context.show_as_is(&request).await,
+        DebugCommand::Offers(request) => context.show_json(&request).await,
+        DebugCommand::Plans(request) => context.show_json(&request).await,
         DebugCommand::Reservations(args) => {
             reservations::run(&context.client()?, &args, context.output).await
         }
-        DebugCommand::TaskStatuses(request) => context.show_as_is(&request).await,
+        DebugCommand::TaskStatuses(request) => context.show_json(&request).await,
     }
 }
 
@@ -177,5 +177,5 @@ async fn submit(
     }
     let answer = context.client()?.ask(&request).await?;
     accepted::print(context.output, &answer, sentence, hint)?;
-    operations::wait_if(wait, &answer, pods::PLAN, context).await
+    operations::wait_if_requested(wait, &answer, pods::RECOVERY_PLAN, context).await
 }

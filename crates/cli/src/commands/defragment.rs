@@ -32,5 +32,5 @@ pub(super) async fn run(
         &answer,
         "\"maintenance\" plan has been started.",
     )?;
-    operations::wait_if(args.wait, &answer, Defragment::PLAN, context).await
+    operations::wait_if_requested(args.wait, &answer, Defragment::PLAN, context).await
 }

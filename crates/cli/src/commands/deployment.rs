@@ -46,12 +46,12 @@ impl RestartDetection {
         if deployment.is_some() {
             return Some(RestartDetection::ByMarathon);
         }
-        let old_since_ms = connected_since(&client.for_polling()).await?;
+        let old_since_ms = mesos_connected_since_ms(&client.for_polling()).await?;
         Some(RestartDetection::ByConnection { old_since_ms })
     }
 
     /// Returns why the new scheduler has not started yet, or `None` once it has.
-    pub(super) async fn pending(self, client: &Client) -> Option<String> {
+    pub(super) async fn pending_reason(self, client: &Client) -> Option<String> {
         let not_restarted =
             || Some("DC/OS has not started the scheduler again".to_owned());
         match self {
@@ -63,7 +63,7 @@ impl RestartDetection {
                 None => not_restarted(),
             },
             RestartDetection::ByConnection { old_since_ms } => {
-                match connected_since(client).await {
+                match mesos_connected_since_ms(client).await {
                     Some(since_ms) if since_ms != old_since_ms => None,
                     _ => not_restarted(),
                 }
@@ -72,7 +72,7 @@ impl RestartDetection {
     }
 }
 
-async fn connected_since(client: &Client) -> Option<u64> {
+async fn mesos_connected_since_ms(client: &Client) -> Option<u64> {
     let status = client.read::<ServiceStatus>(&status_request()).await;
     status.ok()?.mesos.since_ms
 }
@@ -155,7 +155,7 @@ pub(super) async fn read_plan(client: &Client, name: &str) -> Result<Answer, Fai
         Some(deployment) if deployment.has_current_options() => client.ask(request).await,
         Some(deployment) => {
             plan.status = "PENDING".to_owned();
-            plan.waiting = Some(in_one_line(&deployment.explain(service)));
+            plan.waiting = Some(explanation_as_one_line(&deployment.explain(service)));
             Ok(Answer {
                 body: pretty(&plan)?,
                 ..answer
@@ -165,6 +165,6 @@ pub(super) async fn read_plan(client: &Client, name: &str) -> Result<Answer, Fai
 }
 
 /// Joins an explanation and its bulleted list of steps into a single line.
-pub(super) fn in_one_line(explanation: &str) -> String {
+pub(super) fn explanation_as_one_line(explanation: &str) -> String {
     one_line(&explanation.replace(".\n- ", ". ").replace("\n- ", ". "))
 }

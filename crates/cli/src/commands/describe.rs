@@ -40,7 +40,8 @@ pub(super) async fn run(
             {
                 let value = &current.options[section][key];
                 let file = serde_json::json!({section: {key: value}});
-                printed = etcd_config::merged(etcd_config::for_package(&file), &printed);
+                printed =
+                    etcd_config::merged(etcd_config::to_package_format(&file), &printed);
             }
             // Take the role from the scheduler too. DC/OS does not know the role that the scheduler
             // has inherited from its Marathon group.

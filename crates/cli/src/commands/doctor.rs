@@ -14,7 +14,8 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let output = context.output;
     let mut report = context.client()?.call(request).await?;
-    let local = DoctorReport::of(report.conditions.clone(), &context.invocation());
+    let local =
+        DoctorReport::from_conditions(report.conditions.clone(), &context.invocation());
     for (finding, local) in report.findings.iter_mut().zip(local.findings) {
         // Prefer the locally built command, which invokes the CLI as the operator did. If the codes
         // differ, keep the scheduler's command, since only the scheduler knows the actions of a
@@ -23,7 +24,7 @@ pub(crate) async fn run(
             finding.command = local.command;
         }
     }
-    let serious = report.serious();
+    let serious = report.serious_count();
     output.data(&report, |report| {
         let findings = report.faults_first().into_iter().map(|it| {
             let severity = match it.severity {

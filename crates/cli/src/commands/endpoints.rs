@@ -32,7 +32,7 @@ pub(super) async fn run(
     context: &Context<'_>,
 ) -> Result<(), Failure> {
     let Some(name) = args.name else {
-        return context.show_as_is(&args.request).await;
+        return context.show_json(&args.request).await;
     };
     match name.as_str() {
         // Accept `endpoint health` and `endpoint status`, as etcdctl does.
@@ -40,7 +40,7 @@ pub(super) async fn run(
         "status" if args.watch => status::watch(&context.client()?, context.output).await,
         "status" => status::show(&context.client()?, context.output).await,
         _ if args.watch => watch(&GetEndpoint { name }, context).await,
-        _ => context.show_as_is(&GetEndpoint { name }).await,
+        _ => context.show_json(&GetEndpoint { name }).await,
     }
 }
 

@@ -53,7 +53,7 @@ pub(crate) fn judge(status: &ServiceStatus) -> HealthReport {
     let members: Vec<MemberHealth> =
         status.pods.iter().map(|pod| member(status, pod)).collect();
     let mut conditions = status.conditions.clone();
-    conditions.retain(Condition::is_current);
+    conditions.retain(Condition::is_work_or_health);
     let healthy = !conditions.iter().any(Condition::fails_health_check);
     let fault = conditions.iter().find(|condition| condition.is_fault());
     let cluster = match fault {

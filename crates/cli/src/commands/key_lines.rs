@@ -7,7 +7,7 @@ use crate::client::Client;
 use crate::client::request::Request;
 use crate::failure::Failure;
 use crate::output::one_line;
-use crate::output::terminal::progress;
+use crate::output::terminal::show_progress_line;
 
 /// Sends the request and passes each data line of the streamed response to `on_line`. Until the
 /// first data line arrives, the scheduler's progress messages are shown on the terminal.
@@ -33,12 +33,12 @@ pub(crate) async fn for_each_line(
                 let line = serde_json::from_slice(&std::mem::take(&mut text));
                 match line.map_err(|why| not_understood(why.to_string()))? {
                     KeyLine::Waiting(_) if has_received_data => {}
-                    KeyLine::Waiting(doing) => progress(&one_line(&doing)),
+                    KeyLine::Waiting(doing) => show_progress_line(&one_line(&doing)),
                     KeyLine::Failed(why) => return Err(Failure::NotDone(one_line(&why))),
                     KeyLine::End {} => return Ok(()),
                     line => {
                         if !std::mem::replace(&mut has_received_data, true) {
-                            progress("");
+                            show_progress_line("");
                         }
                         on_line(line)?;
                     }
@@ -49,7 +49,7 @@ pub(crate) async fn for_each_line(
     };
     let result = result.await;
     if !has_received_data {
-        progress("");
+        show_progress_line("");
     }
     result
 }

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufWriter, Cursor, Read, Write};
 use std::path::Path;
 
-use etcd_api::keys::{KeyLine, NOW, ShownKey, size};
+use etcd_api::keys::{KeyLine, NOW, ShownKey, format_size};
 use etcd_api::requests::backups::{DownloadBackup, TakeSnapshot};
 use etcd_api::requests::keys::{DiffBackup, GetBackupKey, ListBackupKeys};
 use etcd_backup::unpacking::Unpacked;
@@ -22,7 +22,7 @@ use crate::client::request::Request;
 use crate::commands::backup::is_elsewhere;
 use crate::commands::key_lines;
 use crate::failure::Failure;
-use crate::output::terminal::progress;
+use crate::output::terminal::show_progress_line;
 use crate::output::{Output, Paint, Tone, one_line, pretty};
 
 /// The disk space, in bytes, that temporary files must leave free.
@@ -60,7 +60,11 @@ impl KeyQuery {
     /// result limit to apply if the CLI reads a local file.
     fn request_and_filter(&self) -> (Request, ReadFilter, Option<u64>) {
         let prefix_filter = |prefix: &Option<String>, values| {
-            ReadFilter::of(prefix.as_deref().unwrap_or_default(), None, values)
+            ReadFilter::for_prefix_or_key(
+                prefix.as_deref().unwrap_or_default(),
+                None,
+                values,
+            )
         };
         match self {
             KeyQuery::Keys(request) => (
@@ -70,7 +74,7 @@ impl KeyQuery {
             ),
             KeyQuery::Value(request) => (
                 Request::of(request),
-                ReadFilter::of("", Some(&request.key), false),
+                ReadFilter::for_prefix_or_key("", Some(&request.key), false),
                 None,
             ),
             KeyQuery::Diff(request) => (
@@ -106,7 +110,7 @@ pub(super) async fn run_query(
     let mut show = |line: KeyLine| match (wanted_key, line) {
         (Some(_), KeyLine::Key(key)) => {
             is_found = true;
-            Ok(out.write_all(&value(&key, output)?)?)
+            Ok(out.write_all(&value_output(&key, output)?)?)
         }
         (Some(_), _) => Ok(()),
         (None, line) if output.json => Ok(writeln!(out, "{}", serde_json::json!(line))?),
@@ -124,7 +128,7 @@ pub(super) async fn run_query(
     if names.iter().any(|name| is_file(name)) {
         let mut databases = Vec::new();
         for name in &names {
-            databases.push(read(&client, name, &filter).await?);
+            databases.push(read_database(&client, name, &filter).await?);
         }
         let limit = limit.unwrap_or(u64::MAX);
         let emit = &mut |line| {
@@ -137,7 +141,7 @@ pub(super) async fn run_query(
             [first, second] => key_listing::diff(first, second, limit, emit)?,
             all => all
                 .iter()
-                .try_for_each(|it| key_listing::keys(it, limit, emit))?,
+                .try_for_each(|it| key_listing::list_keys(it, limit, emit))?,
         }
     } else {
         key_lines::for_each_line(&client()?, &request, &mut show).await?;
@@ -184,7 +188,7 @@ impl Read for DownloadReader {
 
 /// Reads the keys from `name`, which is a local file, the ID of a stored backup, or `now` for a new
 /// snapshot of the live cluster.
-pub(crate) async fn read(
+pub(crate) async fn read_database(
     client: impl Fn() -> Result<Client, Failure>,
     name: &str,
     filter: &ReadFilter,
@@ -209,11 +213,11 @@ pub(crate) async fn read(
         });
         Box::new(DownloadReader::new(pieces.boxed()))
     };
-    parse(data, &display_name, filter).await
+    parse_database(data, &display_name, filter).await
 }
 
 /// Parses a snapshot or a backup archive on a thread for blocking work.
-pub(crate) async fn parse(
+pub(crate) async fn parse_database(
     data: impl Read + Send + 'static,
     name: &str,
     filter: &ReadFilter,
@@ -224,29 +228,29 @@ pub(crate) async fn parse(
         min_free_bytes: MIN_FREE_BYTES,
     };
     let filter = filter.clone();
-    progress(&format!("reading {name}"));
+    show_progress_line(&format!("reading {name}"));
     let read = move || Database::read(&mut Unpacked::new(data), &filter, &scratch);
     let read = tokio::task::spawn_blocking(read).await;
-    progress("");
+    show_progress_line("");
     let read = read.map_err(|why| Failure::NotDone(read_error(&why)))?;
     read.map_err(|why| Failure::NotDone(read_error(&why)))
 }
 
 /// Returns the output of `backup get`. A pipe gets the exact bytes of the value. A terminal gets
 /// control characters escaped, so that a value cannot inject escape sequences.
-fn value(key: &ShownKey, output: &Output) -> Result<Vec<u8>, Failure> {
+fn value_output(key: &ShownKey, output: &Output) -> Result<Vec<u8>, Failure> {
     let value = key.value.as_deref().unwrap_or_default();
     Ok(match (output.json, output.is_terminal) {
         (true, _) => (pretty(key)? + "\n").into_bytes(),
         (false, true) => format!("{}\n", value.replace("\\x0a", "\n")).into_bytes(),
-        (false, false) => text::bytes(value),
+        (false, false) => text::unescape(value),
     })
 }
 
 fn format_line(line: &KeyLine, paint: Paint) -> String {
     let metadata = |key: &ShownKey| {
         let lease = key.lease.as_ref().map(|id| format!(", lease {id}"));
-        let (bytes, lease) = (size(key.value_bytes), lease.unwrap_or_default());
+        let (bytes, lease) = (format_size(key.value_bytes), lease.unwrap_or_default());
         format!("{bytes}, revision {}{lease}", key.mod_revision)
     };
     // Formats a key with the size and revision of each version, and the values on the lines below.
@@ -300,7 +304,7 @@ mod tests {
                 is_terminal,
                 ..Output::standard(None, None)
             };
-            value(&key, &output).unwrap()
+            value_output(&key, &output).unwrap()
         };
         assert_eq!(output_for(false), b"a\n\x1b\xff");
         assert_eq!(output_for(true), b"a\n\\x1b\\xff\n");

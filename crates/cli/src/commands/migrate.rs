@@ -41,7 +41,7 @@ use crate::output::terminal::confirm;
 /// requires a snapshot, and the source's clients would have to wait while a large one is read.
 const MAX_COUNTED_BYTES: u64 = 64 << 20;
 
-const INTERRUPTED: &str = "interrupted. The restore continues and replaces this service's data, unless `plan stop restore` \
+const INTERRUPTED_MESSAGE: &str = "interrupted. The restore continues and replaces this service's data, unless `plan stop restore` \
     is in time. v2 keys are not copied and nothing is compared, so repeat the command before clients move";
 
 /// The result of a migration, which is printed at the end.
@@ -67,8 +67,8 @@ struct Snapshot {
     /// The source's users and roles, each with a description of its roles or permissions.
     grants: BTreeSet<(String, String)>,
     /// The revision at which the source's members were found to have equal data.
-    equal_at: i64,
-    begun: Instant,
+    equal_revision: i64,
+    started_at: Instant,
 }
 
 pub(crate) async fn run(
@@ -91,7 +91,7 @@ pub(crate) async fn run(
     let destination = Destination {
         service,
         options: options["options"]["etcd"].clone(),
-        contents: contents(client).await,
+        contents: summarize_service_data(client).await,
     };
     if args.yes.is_set && !args.dry_run {
         eprintln!(
@@ -104,7 +104,7 @@ pub(crate) async fn run(
     let snapshot = import(client, &members, &destination, args).await?;
     let migrated = tokio::select! {
         biased;
-        _ = tokio::signal::ctrl_c() => Err(Failure::GaveUp(INTERRUPTED.to_owned())),
+        _ = tokio::signal::ctrl_c() => Err(Failure::GaveUp(INTERRUPTED_MESSAGE.to_owned())),
         never = send_heartbeats(client) => match never {},
         migrated = async {
             restore(client, &snapshot.import.id, &destination.service, &wait_settings).await?;
@@ -125,19 +125,19 @@ pub(crate) async fn run(
     Ok(())
 }
 
-async fn read_service(client: &Client) -> Result<Database, Failure> {
-    keys::read(|| Ok(client.clone()), NOW, &ReadFilter::default()).await
+async fn read_service_database(client: &Client) -> Result<Database, Failure> {
+    keys::read_database(|| Ok(client.clone()), NOW, &ReadFilter::default()).await
 }
 
 /// Returns the revision, size and key count of this service's current data, or `None` if no member
 /// responds.
-async fn contents(client: &Client) -> Option<Contents> {
+async fn summarize_service_data(client: &Client) -> Option<Contents> {
     let diagnostic = client.call(&GetDiagnostic {}).await.ok()?;
     let members = diagnostic.status.into_iter().map(|member| member.status);
     let newest = members.max_by_key(|member| member.header.revision)?;
     let count = async || {
         Some(
-            key_listing::counts(&read_service(client).await.ok()?)
+            key_listing::counts(&read_service_database(client).await.ok()?)
                 .ok()?
                 .keys,
         )
@@ -165,7 +165,7 @@ async fn show_preview(
     let v2 = v2::Keys::read(source, args).await?;
     let report = members.compare(args, None).await?;
     let mut preview = preview::build(
-        &source.read().await?,
+        &source.read_database().await?,
         members.version.clone(),
         &v2,
         report,
@@ -242,8 +242,8 @@ async fn import(
         database,
         v2,
         grants,
-        equal_at,
-        begun,
+        equal_revision: equal_at,
+        started_at: begun,
     })
 }
 
@@ -289,7 +289,7 @@ async fn restore(
     }
     let (_, operation) = started?;
     restore::print_restored_users(client).await;
-    super::operations::until_succeeded(client, &operation, wait_settings).await
+    super::operations::wait_until_succeeded(client, &operation, wait_settings).await
 }
 
 /// Compares the restored cluster with the source. It also copies the v2 keys, but only after it has
@@ -306,11 +306,11 @@ async fn compare(
         mut database,
         v2,
         grants,
-        equal_at,
-        begun,
+        equal_revision: equal_at,
+        started_at: begun,
     } = snapshot;
     let source = &members.reference;
-    let copy = read_service(client).await?;
+    let copy = read_service_database(client).await?;
     v2.copy(client).await?;
     let revision = database.revision;
     let member = source.connect().await?;
@@ -323,7 +323,7 @@ async fn compare(
             .eq(database.leases.iter().map(|(id, _)| id))
         && member.linearizable_read().await? == revision;
     if !is_unchanged {
-        database = source.read().await?;
+        database = source.read_database().await?;
     }
     let mut comparison = migration::compare(&copy, &database, revision)?;
     v2.add_changes(&v2::Keys::read(source, args).await?, &mut comparison.late);
@@ -333,10 +333,10 @@ async fn compare(
     for (id, _) in database
         .leases
         .iter()
-        .filter(|(id, _)| copy.lease(*id).is_some())
+        .filter(|(id, _)| copy.lease_ttl(*id).is_some())
     {
         let elapsed = begun.elapsed().as_secs().cast_signed();
-        let (granted, remaining) = member.lease_seconds(*id).await?;
+        let (granted, remaining) = member.lease_ttls(*id).await?;
         if remaining > 0 && remaining + elapsed > granted {
             comparison.late.add(format!("lease {id:x}"));
         }

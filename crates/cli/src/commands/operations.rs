@@ -49,8 +49,12 @@ pub(super) async fn run(
         }
         OperationCommand::Show { request, wait } => {
             if wait.is_set {
-                until_succeeded(&context.client()?, &request.id, &context.waiting(""))
-                    .await?;
+                wait_until_succeeded(
+                    &context.client()?,
+                    &request.id,
+                    &context.wait_settings(""),
+                )
+                .await?;
             }
             context.show(&request, |one| format(&[one], paint)).await
         }
@@ -95,7 +99,7 @@ fn state_cell(state: OperationState) -> Cell {
 
 /// If `--wait` is set, waits until the operation that an accepted command has started has
 /// succeeded.
-pub(super) async fn wait_if(
+pub(super) async fn wait_if_requested(
     wait: Wait,
     answer: &Answer,
     plan: &str,
@@ -104,10 +108,10 @@ pub(super) async fn wait_if(
     if !wait.is_set {
         return Ok(());
     }
-    until_succeeded(
+    wait_until_succeeded(
         &context.client()?,
         answer.operation_id()?,
-        &context.waiting(plan),
+        &context.wait_settings(plan),
     )
     .await
 }
@@ -118,7 +122,7 @@ pub(super) async fn wait_if(
 ///
 /// If the operation ends without success or pauses for an operator, the time limit is reached, or
 /// the scheduler stays unreachable.
-pub(super) async fn until_succeeded(
+pub(super) async fn wait_until_succeeded(
     client: &Client,
     id: &str,
     wait_settings: &WaitSettings,
@@ -168,7 +172,7 @@ pub(super) async fn until_succeeded(
 
 /// Waits while a restore validates and stages its backup, which ends when the members begin to
 /// stop. If the restore fails during this stage, the cluster is unchanged.
-pub(super) async fn until_members_stop(
+pub(super) async fn wait_until_members_stop(
     client: &Client,
     id: &str,
     wait_settings: &WaitSettings,

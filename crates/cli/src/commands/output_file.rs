@@ -21,7 +21,7 @@ pub(crate) fn resolve_target(path: &Path) -> Result<PathBuf, Failure> {
         Ok(metadata) if metadata.is_file() => {}
         Ok(_) => {
             return Err(Failure::Usage(format!(
-                "{} is not a regular file. {ONLY_FILES}",
+                "{} is not a regular file. {REGULAR_FILE_HINT}",
                 path.display()
             )));
         }
@@ -43,7 +43,7 @@ pub(crate) fn resolve_target(path: &Path) -> Result<PathBuf, Failure> {
 
 /// The part of an error message that explains why stdout, pipes and devices are refused as an
 /// output file.
-pub(crate) const ONLY_FILES: &str = "This command creates its file only once the data is complete, so name a regular \
+pub(crate) const REGULAR_FILE_HINT: &str = "This command creates its file only once the data is complete, so name a regular \
     file. To stream a snapshot, use GET /v1/snapshot";
 
 /// Runs `command` until it finishes or SIGINT or SIGTERM arrives. On a signal the future is

@@ -118,7 +118,7 @@ pub(crate) async fn restore(
     }
     if !yes.is_set {
         summary += "The scheduler saves the current data as another backup first.";
-        confirm(&summary, &format!("Restore {}?", scope(order)))?;
+        confirm(&summary, &format!("Restore {}?", format_scope(order)))?;
     }
     let confirmed = RestoreKeys {
         backup: order.backup.clone(),
@@ -127,7 +127,7 @@ pub(crate) async fn restore(
         ..request
     };
     let started_restore = client.call(&confirmed).await?;
-    let final_status = until_ended(client, started_restore, output).await?;
+    let final_status = wait_until_ended(client, started_restore, output).await?;
     output.data(&final_status, format_status)?;
     match final_status.state {
         PartialState::Complete => Ok(()),
@@ -139,7 +139,7 @@ pub(crate) async fn restore(
 }
 
 /// Polls the partial restore until it has ended, also across a restart of the scheduler.
-async fn until_ended(
+async fn wait_until_ended(
     client: &Client,
     mut restore: PartialRestore,
     output: &Output,
@@ -160,11 +160,13 @@ async fn until_ended(
                 } else {
                     "preparing"
                 };
-                Row::working("restore", phase, &restore.progress())
-                    .with_count(restore.keys.writes(), restore.writes.unwrap_or_default())
+                Row::working("restore", phase, &restore.progress()).with_percent_done(
+                    restore.keys.writes(),
+                    restore.writes.unwrap_or_default(),
+                )
             }
             Err(why) if why.may_pass() && last_response.elapsed() < RECONNECT_TIMEOUT => {
-                Row::scheduler_away(&why.to_string())
+                Row::scheduler_unreachable(&why.to_string())
             }
             Err(why) => return Err(why),
         };
@@ -178,7 +180,7 @@ async fn until_ended(
 fn format_preview(PrefixPreview { order, keys }: &PrefixPreview) -> String {
     format!(
         "Keys of {} that would be restored from backup {}, as of revision {}:\n{}",
-        scope(order),
+        format_scope(order),
         order.backup,
         order.revision,
         format_counts(keys, MAX_KEYS_IN_PREVIEW)
@@ -189,7 +191,7 @@ pub(crate) fn format_status(restore: &PartialRestore) -> String {
     let state = restore.state.status_phrase();
     let mut text = format!(
         "The restore of {} from backup {} {state}: {}.\n{}",
-        scope(&restore.order),
+        format_scope(&restore.order),
         restore.order.backup,
         one_line(&restore.progress()),
         format_counts(&restore.keys, usize::MAX)
@@ -247,7 +249,7 @@ fn format_key_names(group: &NamedKeys, max_names: usize) -> String {
         .collect()
 }
 
-fn scope(order: &PrefixOrder) -> String {
+fn format_scope(order: &PrefixOrder) -> String {
     match order.prefix.as_str() {
         "" => "the whole keyspace".to_owned(),
         _ => order.prefixes().cloned().collect::<Vec<_>>().join(", "),

@@ -114,7 +114,7 @@ pub(crate) struct PlanPart {
 
 /// A control command that applies to a plan, a phase or a step.
 #[derive(Clone, Copy)]
-pub(super) enum Verb {
+pub(super) enum ControlAction {
     Pause,
     Resume { discard_unsaved: bool, wait: Wait },
     Restart(Wait),
@@ -127,13 +127,14 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let output = context.output;
     let (target, action) = match command {
-        PlanCommand::List(request) => return context.show_as_is(&request).await,
+        PlanCommand::List(request) => return context.show_json(&request).await,
         PlanCommand::Status { plan: None } => {
-            return status::active_plans(&context.client()?, output).await;
+            return status::show_active_plans(&context.client()?, output).await;
         }
         PlanCommand::Status { plan: Some(plan) } => return show(&plan, context).await,
         PlanCommand::Watch { plan, limit } => {
-            if context.common.timeout.is_some() && limit.is_none() && !output.json {
+            if context.global_options.timeout.is_some() && limit.is_none() && !output.json
+            {
                 eprintln!(
                     "note: --timeout limits only each request. To limit the watch, use --for"
                 );
@@ -155,7 +156,8 @@ pub(super) async fn run(
             let sentence = format!("\"{}\" plan has been started.", plan.name);
             let hint = Hint::watch_unless(wait.is_set, &plan.name);
             accepted::print_for_plan(output, &answer, &sentence, hint)?;
-            return operations::wait_if(wait, &answer, &plan.name, context).await;
+            return operations::wait_if_requested(wait, &answer, &plan.name, context)
+                .await;
         }
         PlanCommand::Stop {
             plan: Plan { name },
@@ -174,9 +176,9 @@ pub(super) async fn run(
             }
             let sentence = format!("\"{name}\" plan has been stopped.");
             accepted::print_for_plan(output, &answer, &sentence, Hint::None)?;
-            return operations::wait_if(wait, &answer, &name, context).await;
+            return operations::wait_if_requested(wait, &answer, &name, context).await;
         }
-        PlanCommand::Pause(target) => (target, Verb::Pause),
+        PlanCommand::Pause(target) => (target, ControlAction::Pause),
         PlanCommand::Resume { target, wait, .. }
             if wait.is_set && target.plan.name == "decommission" =>
         {
@@ -189,13 +191,15 @@ pub(super) async fn run(
             wait,
         } => (
             target,
-            Verb::Resume {
+            ControlAction::Resume {
                 discard_unsaved,
                 wait,
             },
         ),
-        PlanCommand::ForceRestart { target, wait } => (target, Verb::Restart(wait)),
-        PlanCommand::ForceComplete(target) => (target, Verb::Complete),
+        PlanCommand::ForceRestart { target, wait } => {
+            (target, ControlAction::Restart(wait))
+        }
+        PlanCommand::ForceComplete(target) => (target, ControlAction::Complete),
     };
     control(&target.plan.name, target.part, action, context).await
 }
@@ -210,14 +214,14 @@ pub(super) async fn show(plan: &str, context: &Context<'_>) -> Result<(), Failur
 pub(super) async fn control(
     plan: &str,
     part: PlanElementArgs,
-    action: Verb,
+    action: ControlAction,
     context: &Context<'_>,
 ) -> Result<(), Failure> {
     let (command, past_participle) = match action {
-        Verb::Pause => ("interrupt", "paused"),
-        Verb::Resume { .. } => ("continue", "resumed"),
-        Verb::Restart(_) => ("restart", "restarted"),
-        Verb::Complete => ("forceComplete", "forced to complete"),
+        ControlAction::Pause => ("interrupt", "paused"),
+        ControlAction::Resume { .. } => ("continue", "resumed"),
+        ControlAction::Restart(_) => ("restart", "restarted"),
+        ControlAction::Complete => ("forceComplete", "forced to complete"),
     };
     let sentence = format!("{} has been {past_participle}.", part.describe(plan));
     let request = ControlPlan {
@@ -228,7 +232,7 @@ pub(super) async fn control(
         dry_run: part.dry_run.is_set,
         discard_unsaved: matches!(
             action,
-            Verb::Resume {
+            ControlAction::Resume {
                 discard_unsaved: true,
                 ..
             }
@@ -240,8 +244,8 @@ pub(super) async fn control(
     }
     accepted::print_sentence(context.output, &answer, &sentence)?;
     match action {
-        Verb::Restart(wait) | Verb::Resume { wait, .. } => {
-            operations::wait_if(wait, &answer, plan, context).await
+        ControlAction::Restart(wait) | ControlAction::Resume { wait, .. } => {
+            operations::wait_if_requested(wait, &answer, plan, context).await
         }
         _ => Ok(()),
     }

@@ -15,7 +15,7 @@ use crate::failure::Failure;
 use crate::output::tree;
 
 /// The name of the plan that shows the progress of work on individual pods.
-pub(super) const PLAN: &str = "recovery";
+pub(super) const RECOVERY_PLAN: &str = "recovery";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PodCommand {
@@ -66,7 +66,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let paint = context.output.paint;
     match command {
-        PodCommand::List(request) => context.show_as_is(&request).await,
+        PodCommand::List(request) => context.show_json(&request).await,
         PodCommand::Status { request, pod: None } => {
             context
                 .show(&request, |pods| tree::pods(&pods, paint))
@@ -77,7 +77,7 @@ pub(super) async fn run(
                 .show(&GetPodStatus { pod }, |pod| tree::pod(&pod, paint))
                 .await
         }
-        PodCommand::Info(request) => context.show_as_is(&request).await,
+        PodCommand::Info(request) => context.show_json(&request).await,
         PodCommand::Restart { request, .. } if request.dry_run => {
             dry_run(
                 &Request::of(&request),
@@ -166,7 +166,7 @@ async fn submit(
         context.output,
         &answer,
         sentence,
-        Hint::watch_unless(wait.is_set, PLAN),
+        Hint::watch_unless(wait.is_set, RECOVERY_PLAN),
     )?;
-    operations::wait_if(wait, &answer, PLAN, context).await
+    operations::wait_if_requested(wait, &answer, RECOVERY_PLAN, context).await
 }

@@ -37,7 +37,7 @@ pub(crate) async fn run(args: &ReseedArgs, context: &Context<'_>) -> Result<(), 
     let status: ServiceStatus = client.read(&status_request()).await?;
     let conditions = &status.conditions;
     let copies = candidates::from_conditions(conditions);
-    let newer_warning = newer_than(copies, pod);
+    let newer_warning = newer_data_warning(copies, pod);
 
     let mut consequences = String::new();
     if !copies.is_empty() {
@@ -78,12 +78,12 @@ pub(crate) async fn run(args: &ReseedArgs, context: &Context<'_>) -> Result<(), 
         };
         format!("The restore has started.{hint}")
     })?;
-    operations::wait_if(args.wait, &answer, "restore", context).await
+    operations::wait_if_requested(args.wait, &answer, "restore", context).await
 }
 
 /// Returns a warning if another readable copy of the data is newer than the newest one of `pod`.
 /// `copies` are sorted newest first.
-fn newer_than(copies: &[Candidate], pod: &str) -> Option<String> {
+fn newer_data_warning(copies: &[Candidate], pod: &str) -> Option<String> {
     let mut readable = copies.iter().filter(|copy| copy.obstacle.is_none());
     let best = readable.clone().next()?;
     let own = readable.find(|copy| copy.pod.is_some_and(|own| own.to_string() == pod))?;
@@ -120,11 +120,11 @@ mod tests {
             copy("etcd-1", "a", 12),
         ];
         for pod in ["etcd-3", "etcd-4"] {
-            assert_eq!(newer_than(&copies, pod), None);
+            assert_eq!(newer_data_warning(&copies, pod), None);
         }
         for pod in ["etcd-0", "etcd-1"] {
             let expected = format!("etcd-3 HAS NEWER DATA THAN {pod}.");
-            assert_eq!(newer_than(&copies, pod), Some(expected));
+            assert_eq!(newer_data_warning(&copies, pod), Some(expected));
         }
     }
 }

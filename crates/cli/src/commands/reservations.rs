@@ -15,9 +15,9 @@ use crate::output::terminal::confirm;
 use crate::output::utc;
 use crate::output::{Output, Paint, laid_out};
 
-const UNUSED: &str = "No service uses these reservations:";
+const UNUSED_HEADING: &str = "No service uses these reservations:";
 
-const IN_DOUBT: &str =
+const IN_DOUBT_HEADING: &str =
     "A service may need these reservations, though no task uses them now:";
 
 const IN_DOUBT_ADVICE: &str = "They are of another service, or Mesos does not list their framework as removed. A service that \
@@ -62,7 +62,9 @@ pub(crate) async fn run(
             let (in_doubt, unused) = partition_in_doubt(found);
             if !unused.is_empty() {
                 let table = format_table(&unused, utc::now());
-                eprintln!("{UNUSED}\n{table}To free them: debug reservations --release");
+                eprintln!(
+                    "{UNUSED_HEADING}\n{table}To free them: debug reservations --release"
+                );
             }
             print_in_doubt(&in_doubt);
         }
@@ -82,7 +84,7 @@ fn partition_in_doubt(
 fn print_in_doubt(in_doubt: &[UnusedReservation]) {
     if !in_doubt.is_empty() {
         eprintln!(
-            "{IN_DOUBT}\n{}{IN_DOUBT_ADVICE}",
+            "{IN_DOUBT_HEADING}\n{}{IN_DOUBT_ADVICE}",
             format_table_with_ids(in_doubt, utc::now())
         );
     }
@@ -114,8 +116,8 @@ async fn release(
     }
     let table = format_table(&chosen, utc::now());
     let heading = match chosen.iter().any(|it| it.in_doubt) {
-        true => IN_DOUBT,
-        false => UNUSED,
+        true => IN_DOUBT_HEADING,
+        false => UNUSED_HEADING,
     };
     if args.dry_run {
         let preview = super::accepted::dry_run_text(
@@ -160,12 +162,12 @@ fn select_by_ids(
     Ok(chosen.collect())
 }
 
-const HEADINGS: [&str; 5] = ["AGENT", "ROLE", "MADE FOR", "VOLUME", "AGE"];
+const COLUMN_HEADINGS: [&str; 5] = ["AGENT", "ROLE", "MADE FOR", "VOLUME", "AGE"];
 
 fn cells(reservation: &UnusedReservation, now_ms: u64) -> [Cell; 5] {
     let age = reservation
         .made_at_ms
-        .map(|at| etcd_api::summary::duration(now_ms.saturating_sub(at)));
+        .map(|at| etcd_api::summary::format_duration(now_ms.saturating_sub(at)));
     [
         Cell::plain(reservation.host.clone()),
         Cell::plain(reservation.role.clone()),
@@ -177,7 +179,7 @@ fn cells(reservation: &UnusedReservation, now_ms: u64) -> [Cell; 5] {
 
 fn format_table(reservations: &[UnusedReservation], now_ms: u64) -> String {
     table::drawn(
-        HEADINGS,
+        COLUMN_HEADINGS,
         reservations.iter().map(|it| cells(it, now_ms)),
         Paint::Plain,
     )
@@ -186,7 +188,7 @@ fn format_table(reservations: &[UnusedReservation], now_ms: u64) -> String {
 /// Formats reservations as a table that includes the reservation and framework IDs, which an
 /// operator passes to `--release`.
 fn format_table_with_ids(reservations: &[UnusedReservation], now_ms: u64) -> String {
-    let [agent, role, made_for, volume, age] = HEADINGS;
+    let [agent, role, made_for, volume, age] = COLUMN_HEADINGS;
     let heads = [
         agent,
         role,
@@ -212,7 +214,7 @@ mod tests {
     const HOUR: u64 = 3_600_000;
     const NOW: u64 = 1_766_000_000_000;
 
-    fn made(id: &str, host: &str, made_at_ms: Option<u64>) -> UnusedReservation {
+    fn reservation(id: &str, host: &str, made_at_ms: Option<u64>) -> UnusedReservation {
         UnusedReservation {
             id: id.into(),
             host: host.into(),
@@ -229,10 +231,10 @@ mod tests {
     #[test]
     fn a_table_of_reservations() {
         let found = [
-            made("r1", "10.0.0.2", Some(NOW - 60_000)),
-            made("r2", "10.0.0.3", Some(NOW - 30 * HOUR)),
-            made("r3", "10.0.0.4", Some(NOW - 50 * HOUR)),
-            made("r4", "10.0.0.5", None),
+            reservation("r1", "10.0.0.2", Some(NOW - 60_000)),
+            reservation("r2", "10.0.0.3", Some(NOW - 30 * HOUR)),
+            reservation("r3", "10.0.0.4", Some(NOW - 50 * HOUR)),
+            reservation("r4", "10.0.0.5", None),
         ];
         assert_eq!(
             format_table(&found, NOW),
@@ -256,7 +258,7 @@ AGENT     ROLE       MADE FOR     VOLUME   AGE  RESERVATION  FRAMEWORK
     #[test]
     fn what_an_operator_names() {
         let chosen = |ids: &[&str]| -> Result<String, String> {
-            let found = ["r1", "r2", "r3"].map(|id| made(id, "10.0.0.2", None));
+            let found = ["r1", "r2", "r3"].map(|id| reservation(id, "10.0.0.2", None));
             let chosen =
                 select_by_ids(found.to_vec(), ids).map_err(|why| why.to_string())?;
             let ids: Vec<String> = chosen.into_iter().map(|it| it.id).collect();

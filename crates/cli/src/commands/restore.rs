@@ -25,7 +25,7 @@ use crate::commands::operations;
 use crate::commands::wait::WaitSettings;
 use crate::failure::Failure;
 use crate::output::Output;
-use crate::output::terminal::{confirm, progress};
+use crate::output::terminal::{confirm, show_progress_line};
 use crate::output::utc;
 
 /// The name of the plan that shows the progress of a restore.
@@ -54,7 +54,7 @@ async fn restore(
         let mut notes = String::new();
         if shows_preview {
             let diagnostic = client.call(&GetDiagnostic {}).await?;
-            restore_check = check(client, request, None).await?;
+            restore_check = check_restore(client, request, None).await?;
             let counts = restore_check
                 .as_ref()
                 .and_then(|restore_check| restore_check.contents.as_ref());
@@ -75,30 +75,30 @@ async fn restore(
                     .as_ref()
                     .map(|restore_check| restore_check.database_bytes),
             );
-            notes += &leased_keys(counts, request.drop_leased_keys);
+            notes += &describe_leased_keys(counts, request.drop_leased_keys);
         }
         (display_name.clone(), display_name, notes)
     } else {
         let backup = resolve_for_restore(client, requested_backup).await?;
         let diagnostic = client.call(&GetDiagnostic {}).await?;
-        let mut notes = preview(&backup, &diagnostic)
+        let mut notes = describe_backup(&backup, &diagnostic)
             + &outage_estimate(&diagnostic, Some(backup.database_bytes));
         notes.extend(backup.notes.iter().map(|note| format!("{note}\n")));
         if shows_preview {
             let counts = count_keys(client, &backup.id).await;
-            restore_check = check(client, request, Some(&backup.id)).await?;
+            restore_check = check_restore(client, request, Some(&backup.id)).await?;
             notes.extend(
                 counts
                     .iter()
                     .filter(|counts| backup.is_import || counts.keys == 0)
                     .map(describe_contents),
             );
-            notes += &leased_keys(counts.as_ref(), request.drop_leased_keys);
+            notes += &describe_leased_keys(counts.as_ref(), request.drop_leased_keys);
             if is_recovery_point(&backup.id) && !request.drop_leased_keys {
                 // Counting the keys above made the scheduler build the recovery point, so its
                 // metadata is available.
-                notes +=
-                    &unknown_ttls(&get(client, &backup.id).await?).unwrap_or_default();
+                notes += &describe_unknown_ttls(&get(client, &backup.id).await?)
+                    .unwrap_or_default();
             }
         } else {
             backup
@@ -121,7 +121,7 @@ async fn restore(
     let consequences = format!(
         "{notes}{users}All members stop, and the cluster is restored to its data from {data_origin}.\n\
          Clients lose everything that they have written since then.\n{}\n{RESTORE_IMPACT}",
-        current_data(restore_check, request.without_saving_present_data)
+        describe_current_data(restore_check, request.without_saving_present_data)
     );
     if args.dry_run {
         return output.dry_run(
@@ -160,7 +160,7 @@ async fn restore(
         })?;
     }
     if waits {
-        operations::until_succeeded(client, &operation, &wait_settings).await?;
+        operations::wait_until_succeeded(client, &operation, &wait_settings).await?;
         let status: ServiceStatus = client.read(&status_request()).await?;
         for unsaved in status
             .conditions
@@ -207,7 +207,10 @@ pub(crate) async fn print_restored_users(client: &Client) {
 
 /// Describes what the restore does with the cluster's current data. This relies on the scheduler's
 /// check, because only the scheduler knows whether the volumes have data to save.
-fn current_data(restore_check: Option<RestoreCheck>, without_saving: bool) -> String {
+fn describe_current_data(
+    restore_check: Option<RestoreCheck>,
+    without_saving: bool,
+) -> String {
     match restore_check.map(|restore_check| restore_check.remarks) {
         remarks if without_saving => {
             let remarks = remarks.flatten().map(|remarks| format!("\n{remarks}")).unwrap_or_default();
@@ -237,13 +240,13 @@ pub(crate) async fn start(
         eprintln!("warning: {remarks}");
     }
     let operation = answer.operation_id()?;
-    operations::until_members_stop(client, operation, wait_settings).await?;
+    operations::wait_until_members_stop(client, operation, wait_settings).await?;
     Ok((response, operation.to_owned()))
 }
 
 /// `backup discard-kept-data`: after a confirmation, deletes the data from before a restore that
 /// could not be saved as a backup.
-pub(crate) async fn discard(
+pub(crate) async fn discard_kept_data(
     client: &Client,
     request: &DiscardKeptData,
     yes: Yes,
@@ -274,7 +277,7 @@ fn lease_impact(drops_leased_keys: bool) -> &'static str {
     }
 }
 
-fn unknown_ttls(recovery_point: &Backup) -> Option<String> {
+fn describe_unknown_ttls(recovery_point: &Backup) -> Option<String> {
     let keys = recovery_point.content.as_ref()?.keys_with_unknown_ttl?;
     Some(format!(
         "Keys whose lease has no recorded TTL ({keys}) expire after {UNKNOWN_TTL_SECONDS} s, unless a client renews it.\n"
@@ -283,7 +286,7 @@ fn unknown_ttls(recovery_point: &Backup) -> Option<String> {
 
 /// Asks the scheduler to run the checks of a real restore on the stored backup `id`, or, without an
 /// `id`, on the file that `restore` names. Returns `None` if the token lacks the permission.
-async fn check(
+async fn check_restore(
     client: &Client,
     restore: &Restore,
     id: Option<&str>,
@@ -301,9 +304,9 @@ async fn check(
         Some(_) => reqwest::Body::default(),
         None => open(&restore.backup, false).await?.0,
     };
-    progress("checking the data");
+    show_progress_line("checking the data");
     let result = client.upload(&request, body).await;
-    progress("");
+    show_progress_line("");
     match result {
         Err(Failure::Refused(refusal)) if matches!(refusal.status, 401 | 403) => {
             eprintln!("warning: the data was not checked, which needs a write token");
@@ -313,7 +316,7 @@ async fn check(
     }
 }
 
-fn key_count(keys: u64) -> String {
+fn format_key_count(keys: u64) -> String {
     format!("{keys} {}", if keys == 1 { "key" } else { "keys" })
 }
 
@@ -324,7 +327,7 @@ fn describe_contents(counts: &KeyCounts) -> String {
         keys => format!(
             "The snapshot ends at revision {} and has {}.\n",
             counts.revision,
-            key_count(keys)
+            format_key_count(keys)
         ),
     }
 }
@@ -340,7 +343,7 @@ async fn count_keys(client: &Client, id: &str) -> Option<KeyCounts> {
     counts.await.ok()
 }
 
-fn leased_keys(counts: Option<&KeyCounts>, drops_leased_keys: bool) -> String {
+fn describe_leased_keys(counts: Option<&KeyCounts>, drops_leased_keys: bool) -> String {
     let impact = lease_impact(drops_leased_keys);
     match counts {
         Some(counts) if counts.leased_keys == 0 => String::new(),
@@ -355,7 +358,7 @@ fn leased_keys(counts: Option<&KeyCounts>, drops_leased_keys: bool) -> String {
 
 /// Describes the backup's revision, key count and any failed verification, and the service's
 /// current revision.
-fn preview(backup: &Backup, diagnostic: &Diagnostic) -> String {
+fn describe_backup(backup: &Backup, diagnostic: &Diagnostic) -> String {
     let verification_error = backup.verified.as_ref().and_then(|it| it.error.as_ref());
     let verification_error =
         verification_error.map(|why| format!("A TEST COULD NOT RESTORE THIS BACKUP: {why}\nIf it has been repaired since, `backup verify` clears this.\n"));
@@ -364,7 +367,9 @@ fn preview(backup: &Backup, diagnostic: &Diagnostic) -> String {
         .iter()
         .filter(|_| !backup.is_import)
         .map(|it| {
-            let keys = it.keys.map(|keys| format!(" and has {}", key_count(keys)));
+            let keys = it
+                .keys
+                .map(|keys| format!(" and has {}", format_key_count(keys)));
             let keys = keys.unwrap_or_default();
             format!("The backup ends at revision {}{keys}.\n", it.revision)
         });
@@ -403,11 +408,11 @@ mod tests {
         };
         let mut diagnostic = Diagnostic::default();
         let expected = "The backup ends at revision 7 and has 3 keys.\n";
-        assert_eq!(preview(&backup, &diagnostic), expected);
+        assert_eq!(describe_backup(&backup, &diagnostic), expected);
         let mut status = EndpointStatus::default();
         status.status.header.revision = 10;
         diagnostic.status.push(status);
         let expected = format!("{expected}The service is at revision 10.\n");
-        assert_eq!(preview(&backup, &diagnostic), expected);
+        assert_eq!(describe_backup(&backup, &diagnostic), expected);
     }
 }

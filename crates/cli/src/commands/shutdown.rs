@@ -30,7 +30,7 @@ pub(crate) struct StartArgs {
 
 pub(super) async fn stop(args: &StopArgs, context: &Context<'_>) -> Result<(), Failure> {
     if args.request.dry_run {
-        return accepted::ask_dry_run(&args.request, context).await;
+        return accepted::send_dry_run(&args.request, context).await;
     }
     if !args.yes.is_set {
         let dry_run = StopCluster {
@@ -48,7 +48,7 @@ pub(super) async fn start(
     context: &Context<'_>,
 ) -> Result<(), Failure> {
     if args.request.dry_run {
-        return accepted::ask_dry_run(&args.request, context).await;
+        return accepted::send_dry_run(&args.request, context).await;
     }
     submit(&Request::of(&args.request), args.wait, context).await
 }
@@ -67,5 +67,5 @@ async fn submit(
         }
     })?;
     // The plan name is empty, because no plan shows the progress of a stop or a start.
-    operations::wait_if(wait, &answer, "", context).await
+    operations::wait_if_requested(wait, &answer, "", context).await
 }

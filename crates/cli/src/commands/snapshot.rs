@@ -15,7 +15,7 @@ use super::Context;
 use crate::arguments::flags::OutputFile;
 use crate::client::Download;
 use crate::client::request::Request;
-use crate::commands::output_file::{ONLY_FILES, resolve_target};
+use crate::commands::output_file::{REGULAR_FILE_HINT, resolve_target};
 use crate::failure::Failure;
 
 /// etcd appends the database's SHA-256, so many bytes.
@@ -124,7 +124,7 @@ impl<'a> Part<'a> {
         let name = to.file.as_path();
         if name == Path::new("-") {
             return Err(Failure::Usage(format!(
-                "cannot write to stdout. {ONLY_FILES}"
+                "cannot write to stdout. {REGULAR_FILE_HINT}"
             )));
         }
         Self::create(name, to.force, 0o600)

@@ -39,10 +39,10 @@ pub(super) async fn run(
             restore(request, yes, wait, context).await
         }
         StateCommand::Ignore { request, .. } if request.dry_run => {
-            accepted::ask_dry_run(&request, context).await
+            accepted::send_dry_run(&request, context).await
         }
         StateCommand::Kept(request) if request.dry_run => {
-            accepted::ask_dry_run(&request, context).await
+            accepted::send_dry_run(&request, context).await
         }
         StateCommand::Ignore { request, yes } => {
             // Fail before the confirmation prompt if the scheduler's address is not configured.
@@ -94,7 +94,7 @@ async fn restore(
          backup.restore_from if that is set, and otherwise an empty one."
     );
     if wait.is_set {
-        wait::recovery::until_healthy(client, &context.waiting("deploy")).await?;
+        wait::recovery::until_healthy(client, &context.wait_settings("deploy")).await?;
     }
     Ok(())
 }

@@ -26,7 +26,7 @@ pub(crate) async fn show(client: &Client, output: &Output) -> Result<(), Failure
     };
     let (status, mut json): (ServiceStatus, Value) = (answer.parse()?, answer.parse()?);
     if let Some(warnings) = json["warnings"].as_array_mut() {
-        warnings.push(deployment::in_one_line(&undelivered).into());
+        warnings.push(deployment::explanation_as_one_line(&undelivered).into());
     }
     output.data(&json, |_| {
         format!(
@@ -111,7 +111,7 @@ fn fingerprint(status: &ServiceStatus) -> Value {
 /// notices an outdated screen while a request hangs.
 fn redraw(output: &Output, text: &str) -> Result<(), Failure> {
     let terminal = Term::stdout();
-    let text = wrap::to_fit(&terminal, text);
+    let text = wrap::fit_to_terminal(&terminal, text);
     // Cut the text to the terminal's height, or the verdict in the first line would scroll out of
     // sight.
     let height = usize::from(terminal.size().0).saturating_sub(1);
@@ -121,7 +121,7 @@ fn redraw(output: &Output, text: &str) -> Result<(), Failure> {
 }
 
 /// Prints each plan that has unfinished work, as a tree of phases and steps.
-pub(crate) async fn active_plans(
+pub(crate) async fn show_active_plans(
     client: &Client,
     output: &Output,
 ) -> Result<(), Failure> {

@@ -70,7 +70,7 @@ pub(super) async fn run(
                 .show(&request, |status| drawn(&status, utc::now(), output.paint))
                 .await
         }
-        TlsCommand::Authority(request) => context.show_as_is(&request).await,
+        TlsCommand::Authority(request) => context.show_json(&request).await,
         TlsCommand::Issue(args) => {
             interruptible(
                 "certificate",

@@ -29,7 +29,7 @@ pub(super) async fn run(
         return accepted::print_dry_run(context.output, &answer);
     }
     let service = &args.request.service;
-    if !args.yes && terminal::can_ask() {
+    if !args.yes && terminal::can_prompt() {
         let consequences = format!(
             "All members of {service} stop, and their data is deleted. This cannot be cancelled.\n\
              To keep the data, run `backup save FILE` first."
@@ -42,5 +42,5 @@ pub(super) async fn run(
         &answer,
         &format!("Uninstalling {service} has been started."),
     )?;
-    operations::wait_if(args.wait, &answer, "deploy", context).await
+    operations::wait_if_requested(args.wait, &answer, "deploy", context).await
 }

@@ -1,6 +1,6 @@
 //! `usage`: shows how much of the database each key prefix takes.
 
-use etcd_api::keys::{KeyLine, PrefixUsage, Usage, size};
+use etcd_api::keys::{KeyLine, PrefixUsage, Usage, format_size};
 use etcd_api::requests::keys::GetUsage;
 
 use crate::client::Client;
@@ -52,8 +52,8 @@ fn format_usage(usage: &Usage, has_bars: bool) -> String {
         [
             name.to_owned(),
             prefix_usage.keys.to_string(),
-            size(prefix_usage.bytes),
-            size(prefix_usage.old_bytes),
+            format_size(prefix_usage.bytes),
+            format_size(prefix_usage.old_bytes),
             format!("{:5.1} %", prefix_usage.share * 100.0),
             if has_bar {
                 bar(prefix_usage)
@@ -68,9 +68,9 @@ fn format_usage(usage: &Usage, has_bars: bool) -> String {
         "{}\nThe file has {} at revision {}. `defragment` frees {} of it.\n\
          `defragment --free-space` also deletes the old revisions.",
         table::drawn(heads, rows, Paint::Plain),
-        size(usage.file_bytes),
+        format_size(usage.file_bytes),
         usage.revision,
-        size(usage.free_bytes),
+        format_size(usage.free_bytes),
     )
 }
 

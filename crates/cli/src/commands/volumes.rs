@@ -40,7 +40,7 @@ fn rows(volume: &ServiceVolume) -> Vec<[Cell; 5]> {
     let mut rows: Vec<_> = volume
         .copies
         .iter()
-        .map(|copy| row(contents(copy), custody(copy)))
+        .map(|copy| row(describe_contents(copy), custody_cell(copy)))
         .collect();
     if let Some(fault) = &volume.fault {
         rows.push(row(fault.clone(), Cell::maybe(None)));
@@ -57,7 +57,7 @@ fn rows(volume: &ServiceVolume) -> Vec<[Cell; 5]> {
     rows
 }
 
-fn contents(copy: &VolumeCopy) -> String {
+fn describe_contents(copy: &VolumeCopy) -> String {
     match (&copy.cluster_id, copy.term.zip(copy.index)) {
         (Some(cluster), Some((term, index))) => {
             format!("cluster {cluster}, term {term}, index {index}")
@@ -68,7 +68,7 @@ fn contents(copy: &VolumeCopy) -> String {
 }
 
 /// Returns the cell that says whether the copy is in use, or how far it is saved as a backup.
-fn custody(copy: &VolumeCopy) -> Cell {
+fn custody_cell(copy: &VolumeCopy) -> Cell {
     match (copy.custody, &copy.backup) {
         (CopyCustody::InUse, _) => Cell::plain("member"),
         (CopyCustody::Unsaved, _) => Cell::toned(Tone::Bad, "unsaved"),

@@ -4,7 +4,7 @@ pub(crate) mod recovery;
 
 use std::time::{Duration, Instant};
 
-use crate::commands::deployment::in_one_line;
+use crate::commands::deployment::explanation_as_one_line;
 use crate::failure::Failure;
 use crate::output::progress::{Progress, Row};
 
@@ -16,7 +16,7 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) const RECONNECT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The exit code that a shell reports after SIGINT.
-const INTERRUPTED: i32 = 130;
+const SIGINT_EXIT_CODE: i32 = 130;
 
 /// The settings of a `--wait`: which plan to show, the time limit and the output format.
 #[derive(Debug)]
@@ -80,7 +80,7 @@ pub(crate) async fn until<Done>(
         if tokio::signal::ctrl_c().await.is_ok() {
             // Give a command with its own Ctrl-C handler the time to exit first.
             tokio::time::sleep(POLL_INTERVAL).await;
-            std::process::exit(INTERRUPTED);
+            std::process::exit(SIGINT_EXIT_CODE);
         }
     });
     if matches!(result, Err(Failure::GaveUp(_))) {
@@ -105,7 +105,9 @@ pub(crate) async fn poll_until_done<Done>(
                 rows
             }
             Err(why) if why.may_pass() && last_response.elapsed() < RECONNECT_TIMEOUT => {
-                vec![Row::scheduler_away(&in_one_line(&why.to_string()))]
+                vec![Row::scheduler_unreachable(&explanation_as_one_line(
+                    &why.to_string(),
+                ))]
             }
             Err(why) => return Err(why),
         };

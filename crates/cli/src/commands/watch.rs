@@ -11,7 +11,7 @@ use crate::commands::deployment;
 use crate::commands::wait::{POLL_INTERVAL, RECONNECT_TIMEOUT};
 use crate::failure::Failure;
 use crate::output::plan_changes::{PlanChanges, without_routine_reasons};
-use crate::output::progress::{Progress, Row, SLOW_AFTER};
+use crate::output::progress::{Progress, Row, SLOW_ROW_THRESHOLD};
 use crate::output::{Output, phases, tree, utc};
 
 /// A plan is watched without a command whose operation could be asked. So it counts as complete, or as not started,
@@ -84,7 +84,8 @@ pub(crate) async fn plan(
             Err(failure) => match &heard {
                 Some(at) if failure.may_pass() && at.elapsed() < RECONNECT_TIMEOUT => {
                     if let Screen::Live(progress) = &mut screen {
-                        progress.show(vec![Row::scheduler_away(&failure.to_string())]);
+                        progress
+                            .show(vec![Row::scheduler_unreachable(&failure.to_string())]);
                     }
                 }
                 // It may be restarting.
@@ -169,7 +170,9 @@ impl Screen {
             Screen::Live(progress) => {
                 progress.show(match client.read(&status_request()).await {
                     Ok(status) => phases::rows(&status, name),
-                    Err(failure) => vec![Row::scheduler_away(&failure.to_string())],
+                    Err(failure) => {
+                        vec![Row::scheduler_unreachable(&failure.to_string())]
+                    }
                 });
                 Ok(())
             }
@@ -183,12 +186,13 @@ impl Screen {
                 if complete != *complete_steps {
                     (*complete_steps, *since) = (complete, Instant::now());
                 }
-                let lines = if is_last || output.verbose || since.elapsed() >= SLOW_AFTER
-                {
-                    news.new_lines(name, plan)
-                } else {
-                    news.new_lines(name, &without_routine_reasons(plan.clone()))
-                };
+                let lines =
+                    if is_last || output.verbose || since.elapsed() >= SLOW_ROW_THRESHOLD
+                    {
+                        news.new_lines(name, plan)
+                    } else {
+                        news.new_lines(name, &without_routine_reasons(plan.clone()))
+                    };
                 let at = utc::text(utc::now());
                 let lines = lines.iter().map(|line| format!("{at}  {line}\n"));
                 output.write(&lines.collect::<String>())

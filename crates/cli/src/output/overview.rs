@@ -8,7 +8,9 @@ use etcd_api::ServiceStatus;
 use etcd_api::next_step::most_urgent;
 use etcd_api::status::{ClusterState, MesosState, PlanSummary, PodStatus, Role};
 use etcd_api::summary::Safety;
-use etcd_conditions::{Code, Condition, Subject, Verdict, accepted, advice, refusal};
+use etcd_conditions::{
+    Code, Condition, Subject, Verdict, accepted_remedies, advice, first_refusal,
+};
 
 use crate::output::candidates;
 use crate::output::table::{self, Cell};
@@ -39,13 +41,13 @@ pub(crate) fn status(
             first_line
                 .condition
                 .clone()
-                .filter(|condition| refusal(&condition.remedies).is_none()),
+                .filter(|condition| first_refusal(&condition.remedies).is_none()),
         ),
         advice: Vec::new(),
         has_outage: false,
     };
     if let Some(next) = most_urgent(conditions) {
-        let advice = advice(accepted(&next.remedies));
+        let advice = advice(accepted_remedies(&next.remedies));
         text.push_str(&format!("Next step: {}\n", one_line(&advice)));
         said.advice.push(advice);
         said.has_outage = next.is_fault()
@@ -89,7 +91,7 @@ pub(crate) fn status(
 
     text.push('\n');
     // During trouble the screen is needed for its causes, a lost Mesos master included.
-    if verbose || Verdict::of(conditions) == Verdict::Healthy {
+    if verbose || Verdict::from_conditions(conditions) == Verdict::Healthy {
         text.push_str(&format!(
             "{} (scheduler {})\n{}\n{}\n",
             status.service,
@@ -131,9 +133,9 @@ impl Said {
             return one_line(cause);
         }
         let remedies = &condition.remedies;
-        let refusal = refusal(remedies).unwrap_or_default().to_owned();
+        let refusal = first_refusal(remedies).unwrap_or_default().to_owned();
         let mut text = cause.to_owned();
-        for sentence in [advice(accepted(remedies)), refusal] {
+        for sentence in [advice(accepted_remedies(remedies)), refusal] {
             if !sentence.is_empty() && !self.advice.contains(&sentence) {
                 text = format!("{}. {sentence}", text.trim_end_matches('.'));
                 self.advice.push(sentence);
@@ -223,7 +225,7 @@ fn newest_backup(status: &ServiceStatus) -> String {
         };
         return format!("Newest backup: none{since}");
     };
-    let age = etcd_api::summary::duration(status.at_ms.saturating_sub(at));
+    let age = etcd_api::summary::format_duration(status.at_ms.saturating_sub(at));
     let continuous = status.recovery_point_ms.map(|point| {
         let seconds = status.at_ms.saturating_sub(point) / 1000;
         format!(

@@ -13,7 +13,7 @@ const OFFER_WAIT_STATUSES: [&str; 3] = ["PENDING", "PREPARED", "IN_PROGRESS"];
 /// progress.
 #[derive(Debug, Default)]
 pub(crate) struct PlanChanges {
-    last: Parts,
+    last_states: ElementStates,
     printed: PrintedLines,
 }
 
@@ -22,13 +22,13 @@ impl PlanChanges {
     /// While a step only alternates between the statuses of waiting for an offer, each line is
     /// returned just once.
     pub(crate) fn new_lines(&mut self, name: &str, plan: &PlanInfo) -> Vec<String> {
-        let current = parts(name, plan);
-        if has_progressed(&self.last, &current) {
+        let current = element_states(name, plan);
+        if has_progressed(&self.last_states, &current) {
             self.printed = PrintedLines::default();
         }
-        let mut lines = changes(&self.last, &current);
-        lines.retain(|line| self.printed.is_new(line));
-        self.last = current;
+        let mut lines = changes(&self.last_states, &current);
+        lines.retain(|line| self.printed.insert_if_new(line));
+        self.last_states = current;
         lines
     }
 }
@@ -40,7 +40,7 @@ pub(crate) struct PrintedLines(BTreeSet<String>);
 impl PrintedLines {
     /// Records the line, and returns whether it differs from all earlier lines in more than its
     /// numbers. The numbers in a count such as `2 of 3` do make a line new.
-    pub(crate) fn is_new(&mut self, line: &str) -> bool {
+    pub(crate) fn insert_if_new(&mut self, line: &str) -> bool {
         let words: Vec<&str> = line.split_whitespace().collect();
         let is_of = |index: usize| words.get(index) == Some(&"of");
         let significant_words = words.iter().enumerate().filter(|(index, word)| {
@@ -76,9 +76,9 @@ pub(crate) fn without_routine_reasons(mut plan: PlanInfo) -> PlanInfo {
 }
 /// The path and the state (status and waiting reason) of a plan and of each of its phases and
 /// steps, in the plan's order.
-type Parts = Vec<(String, String)>;
+type ElementStates = Vec<(String, String)>;
 
-fn parts(name: &str, plan: &PlanInfo) -> Parts {
+fn element_states(name: &str, plan: &PlanInfo) -> ElementStates {
     let state = |status: &str, waiting: &Option<String>| match waiting {
         Some(reason) => format!("{status}: {}", one_line(reason)),
         None => status.to_owned(),
@@ -100,7 +100,7 @@ fn parts(name: &str, plan: &PlanInfo) -> Parts {
 
 /// Returns a line for each new or changed part of the plan, followed by a line for each removed
 /// part.
-fn changes(before: &Parts, current: &Parts) -> Vec<String> {
+fn changes(before: &ElementStates, current: &ElementStates) -> Vec<String> {
     let new = current.iter().filter(|part| !before.contains(part));
     let new = new.map(|(part, state)| format!("{part}: {state}"));
     let gone = before.iter().map(|(part, _)| part);
@@ -111,8 +111,8 @@ fn changes(before: &Parts, current: &Parts) -> Vec<String> {
 
 /// Whether the plan has made progress: some part has changed to a status that is not in
 /// `OFFER_WAIT_STATUSES`.
-fn has_progressed(before: &Parts, current: &Parts) -> bool {
-    let statuses = |parts: &Parts| {
+fn has_progressed(before: &ElementStates, current: &ElementStates) -> bool {
+    let statuses = |parts: &ElementStates| {
         let parts = parts.iter().map(|(part, state)| {
             let status = state.split(':').next().unwrap_or_default();
             (part.clone(), status.to_owned())
@@ -166,8 +166,9 @@ mod tests {
     fn only_changes_are_told() {
         #[track_caller]
         fn check(before: Option<PlanInfo>, now: &PlanInfo, expected: &[&str]) {
-            let before = before.map_or_else(Parts::new, |plan| parts("p", &plan));
-            assert_eq!(changes(&before, &parts("p", now)), expected);
+            let before =
+                before.map_or_else(ElementStates::new, |plan| element_states("p", &plan));
+            assert_eq!(changes(&before, &element_states("p", now)), expected);
         }
         let begun = plan_of(
             "IN_PROGRESS",
@@ -239,7 +240,7 @@ mod tests {
             ("2 of 3 steps complete (etcd-1 is down for 10 s)", true),
             ("2 of 3 steps complete (etcd-2 is down for 10 s)", true),
         ] {
-            assert_eq!(printed.is_new(line), is_new, "{line}");
+            assert_eq!(printed.insert_if_new(line), is_new, "{line}");
         }
     }
 }

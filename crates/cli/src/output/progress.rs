@@ -8,11 +8,11 @@ use etcd_conditions::{Category, Code, Progress as WaitProgress};
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::plan_changes::PrintedLines;
-use super::terminal::screen;
+use super::terminal::prompt_stream;
 use super::{Output, one_line, utc, wrap};
 
 /// Once a row has been busy for this long, its waiting reason is shown as well.
-pub(crate) const SLOW_AFTER: Duration = Duration::from_secs(30);
+pub(crate) const SLOW_ROW_THRESHOLD: Duration = Duration::from_secs(30);
 const REDRAWS_PER_SECOND: u8 = 20;
 
 /// Returns how the progress display classifies the waiting reason with this code. An unknown code
@@ -52,11 +52,11 @@ impl Row {
 
     /// Returns the row for an unreachable scheduler. It counts as routine work, because every
     /// update on DC/OS restarts the scheduler.
-    pub(crate) fn scheduler_away(reason: &str) -> Self {
+    pub(crate) fn scheduler_unreachable(reason: &str) -> Self {
         Row::working("scheduler", "reconnecting", reason)
     }
 
-    pub(crate) fn with_count(self, done: u64, total: u64) -> Self {
+    pub(crate) fn with_percent_done(self, done: u64, total: u64) -> Self {
         let percent = (done.min(total) * 100).checked_div(total);
         Row {
             percent: percent.and_then(|percent| percent.try_into().ok()),
@@ -112,21 +112,21 @@ impl RowState {
     }
 
     fn shows_reason(&self, verbose: bool, now: Instant) -> bool {
-        let is_slow = !self.is_idle() && now - self.busy_since >= SLOW_AFTER;
+        let is_slow = !self.is_idle() && now - self.busy_since >= SLOW_ROW_THRESHOLD;
         !self.row.reason.is_empty()
             && (verbose || is_slow || self.row.kind == Some(WaitProgress::Exceptional))
     }
 
     /// Returns the line to print in line-by-line mode, or `None` if the row's phase and reason have
     /// already been printed.
-    fn new_line(&mut self, shows_reason: bool) -> Option<String> {
+    fn next_line_to_print(&mut self, shows_reason: bool) -> Option<String> {
         let (Row { name, reason, .. }, phase) = (&self.row, self.row.phase());
         let is_new_phase = match self.row.kind {
             Some(WaitProgress::Working(_)) => self.printed_phase != Some(phase),
             None => self.printed_phase.is_some_and(|printed| printed != phase),
             Some(_) => false,
         };
-        let line = if shows_reason && self.printed_reasons.is_new(reason) {
+        let line = if shows_reason && self.printed_reasons.insert_if_new(reason) {
             if reason.starts_with(phase) {
                 format!("{name}: {reason}")
             } else {
@@ -142,7 +142,7 @@ impl RowState {
     }
 
     fn draw(&self, bar: &ProgressBar, name_width: usize, shows_reason: bool) {
-        let colour = match screen().target() {
+        let colour = match prompt_stream().target() {
             TermTarget::Stdout => Style::new(),
             _ => Style::new().for_stderr(),
         };
@@ -171,15 +171,16 @@ impl RowState {
             self.row.name,
             colour.apply_to(self.row.phase())
         ));
-        let reason = shows_reason
-            .then(|| wrap::to_fit(&screen(), &format!("\n    {}", self.row.reason)));
+        let reason = shows_reason.then(|| {
+            wrap::fit_to_terminal(&prompt_stream(), &format!("\n    {}", self.row.reason))
+        });
         bar.set_message(reason.unwrap_or_default());
         // Bypass indicatif's rate limit, which would leave the last rows outdated.
         bar.force_draw();
     }
 }
 
-enum Target {
+enum DisplayMode {
     Hidden,
     Lines,
     Terminal(MultiProgress),
@@ -188,13 +189,13 @@ enum Target {
 /// Returns where the progress bars are drawn. The target is hidden unless the output is a terminal
 /// that can redraw.
 fn draw_target() -> ProgressDrawTarget {
-    ProgressDrawTarget::term(screen(), REDRAWS_PER_SECOND)
+    ProgressDrawTarget::term(prompt_stream(), REDRAWS_PER_SECOND)
 }
 
 /// The progress display. On a terminal it redraws its rows, and clears them when it is dropped.
 /// Otherwise it prints lines to stderr.
 pub(crate) struct Progress {
-    target: Target,
+    mode: DisplayMode,
     verbose: bool,
     rows: BTreeMap<String, RowState>,
     /// The width of the window when rows were last drawn.
@@ -205,15 +206,15 @@ impl Progress {
     pub(crate) fn new(json: bool, verbose: bool) -> Self {
         let terminal = draw_target();
         let target = if json {
-            Target::Hidden
+            DisplayMode::Hidden
         } else if verbose || terminal.is_hidden() {
             // `--verbose` prints each request, which would garble rows that are redrawn.
-            Target::Lines
+            DisplayMode::Lines
         } else {
-            Target::Terminal(MultiProgress::with_draw_target(terminal))
+            DisplayMode::Terminal(MultiProgress::with_draw_target(terminal))
         };
         Progress {
-            target,
+            mode: target,
             verbose,
             rows: BTreeMap::new(),
             columns: 0,
@@ -231,12 +232,12 @@ impl Progress {
 
     /// Shows `rows` in place of all current rows.
     pub(crate) fn show(&mut self, rows: Vec<Row>) {
-        if let Target::Terminal(bars) = &self.target {
+        if let DisplayMode::Terminal(bars) = &self.mode {
             // A window that was made narrower has wrapped the rows, so the number of lines to erase
             // is unknown. Clear the whole screen.
-            let (_, columns) = screen().size();
+            let (_, columns) = prompt_stream().size();
             if columns < std::mem::replace(&mut self.columns, columns) {
-                let _ = bars.suspend(|| screen().clear_screen());
+                let _ = bars.suspend(|| prompt_stream().clear_screen());
             }
         }
         for line in self.update(rows, Instant::now()) {
@@ -247,11 +248,11 @@ impl Progress {
     /// Ends the display after an unsuccessful wait, and prints the reasons of all rows that are
     /// still waiting.
     pub(crate) fn abandon(mut self) {
-        if !matches!(self.target, Target::Hidden) {
+        if !matches!(self.mode, DisplayMode::Hidden) {
             self.clear();
             let waiting = self.rows.values().filter(|state| !state.is_idle());
             let rows = waiting.map(|state| state.row.clone()).collect();
-            (self.target, self.verbose) = (Target::Lines, true);
+            (self.mode, self.verbose) = (DisplayMode::Lines, true);
             self.show(rows);
         }
     }
@@ -279,13 +280,15 @@ impl Progress {
                 .or_insert_with(|| RowState::new(row.clone(), now));
             state.update(row, now);
             let shows_reason = state.shows_reason(self.verbose, now);
-            match &self.target {
-                Target::Hidden => {}
-                Target::Lines if state.is_idle() => {
-                    idle_lines.extend(state.new_line(shows_reason))
+            match &self.mode {
+                DisplayMode::Hidden => {}
+                DisplayMode::Lines if state.is_idle() => {
+                    idle_lines.extend(state.next_line_to_print(shows_reason))
                 }
-                Target::Lines => busy_lines.extend(state.new_line(shows_reason)),
-                Target::Terminal(bars) => {
+                DisplayMode::Lines => {
+                    busy_lines.extend(state.next_line_to_print(shows_reason))
+                }
+                DisplayMode::Terminal(bars) => {
                     let bar = state
                         .bar
                         .get_or_insert_with(|| bars.add(ProgressBar::new(100)))
@@ -318,7 +321,7 @@ mod tests {
     /// at each given second.
     fn lines(verbose: bool, codes: &[(u64, &str)]) -> Vec<String> {
         let mut progress = Progress {
-            target: Target::Lines,
+            mode: DisplayMode::Lines,
             verbose,
             rows: BTreeMap::new(),
             columns: 0,

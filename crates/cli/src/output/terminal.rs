@@ -11,7 +11,7 @@ use crate::failure::Failure;
 /// Returns the stream for prompts and progress, which is normally stderr. It is stdout under the
 /// Python `dcos` client, which relays stderr line by line through a pipe and leaves only stdout on
 /// the terminal.
-pub(super) fn screen() -> Term {
+pub(super) fn prompt_stream() -> Term {
     let is_relayed =
         !io::stderr().is_terminal() && Call::new(std::env::args_os()).module.is_some();
     if is_relayed && io::stdout().is_terminal() {
@@ -22,8 +22,8 @@ pub(super) fn screen() -> Term {
 }
 
 /// Whether both input and output are a terminal, so that a user can answer a prompt.
-pub(crate) fn can_ask() -> bool {
-    io::stdin().is_terminal() && screen().is_term()
+pub(crate) fn can_prompt() -> bool {
+    io::stdin().is_terminal() && prompt_stream().is_term()
 }
 
 /// Prints what would be lost and the question, and returns an error unless the user answers yes.
@@ -34,9 +34,11 @@ pub(crate) fn confirm(consequences: &str, question: &str) -> Result<(), Failure>
             "there is no terminal to ask for confirmation. Use --yes to start without it",
         ));
     }
-    let mut screen = screen();
-    let text =
-        super::wrap::to_fit(&screen, &format!("{consequences}\n{question} [yes/no]"));
+    let mut screen = prompt_stream();
+    let text = super::wrap::fit_to_terminal(
+        &screen,
+        &format!("{consequences}\n{question} [yes/no]"),
+    );
     // A client that relays the output line by line would hold back a prompt without a line break.
     let end = if screen.is_term() { ' ' } else { '\n' };
     write!(screen, "{text}{end}")?;
@@ -50,8 +52,8 @@ pub(crate) fn confirm(consequences: &str, question: &str) -> Result<(), Failure>
 }
 
 /// Shows `text` as a progress line that the next call overwrites. Does nothing without a terminal.
-pub(crate) fn progress(text: &str) {
-    let mut screen = screen();
+pub(crate) fn show_progress_line(text: &str) {
+    let mut screen = prompt_stream();
     if screen.is_term() {
         // Truncate the text, because only the last row of a wrapped line could be overwritten.
         let width = usize::from(screen.size().1) - 1;

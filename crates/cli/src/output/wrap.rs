@@ -10,7 +10,7 @@ use console::{Term, measure_text_width};
 const MIN_TEXT_COLUMNS: usize = 24;
 
 /// Wraps `text` to the width of `stream` if that is a terminal, and otherwise returns it unchanged.
-pub(crate) fn to_fit(stream: &Term, text: &str) -> String {
+pub(crate) fn fit_to_terminal(stream: &Term, text: &str) -> String {
     columns(stream).map_or_else(|| text.to_owned(), |columns| wrap(text, columns, ""))
 }
 
@@ -25,7 +25,7 @@ pub(crate) fn wrap(text: &str, columns: usize, continuation: &str) -> String {
         if measure_text_width(line) <= columns {
             return line.to_owned();
         }
-        rows(line, columns.saturating_sub(continuation.len()))
+        wrap_line(line, columns.saturating_sub(continuation.len()))
             .join(&format!("{continuation}\n"))
     });
     lines.collect::<Vec<_>>().join("\n")
@@ -46,7 +46,7 @@ fn hanging_indent(line: &str, columns: usize) -> usize {
     }
 }
 
-fn rows(line: &str, columns: usize) -> Vec<String> {
+fn wrap_line(line: &str, columns: usize) -> Vec<String> {
     let indent = hanging_indent(line, columns);
     let (mut rows, mut row) = (Vec::new(), String::new());
     for word in words(line) {

@@ -87,7 +87,7 @@ fn a_command_waits_for_a_scheduler_that_starts() {
 
 /// Returns a status response in which `plan` has one step, of which `complete` are done. `since_ms`
 /// is when the scheduler connected to Mesos.
-pub(crate) fn status(plan: &str, complete: u32, since_ms: u32) -> String {
+pub(crate) fn status_response(plan: &str, complete: u32, since_ms: u32) -> String {
     let body = format!(
         r#"{{"service": "etcd", "version": "1", "at_ms": 0,
         "mesos": {{"state": "connected", "since_ms": {since_ms}}},
@@ -102,7 +102,7 @@ pub(crate) fn status(plan: &str, complete: u32, since_ms: u32) -> String {
 
 /// Returns the scheduler's response to an accepted change of options, and a file with these
 /// options.
-pub(crate) fn change() -> (String, tempfile::NamedTempFile) {
+pub(crate) fn options_change_fixture() -> (String, tempfile::NamedTempFile) {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, r#"{"etcd": {"heartbeat_interval": 200}}"#).unwrap();
     let changed = r#"{"target_id": "b", "previous_id": "a", "dry_run": false, "changes": [
@@ -111,20 +111,20 @@ pub(crate) fn change() -> (String, tempfile::NamedTempFile) {
     (response("200 OK", JSON, changed), file)
 }
 
-pub(crate) fn plan(errors: &str) -> String {
+pub(crate) fn complete_plan_response(errors: &str) -> String {
     let plan = PLAN.replace("STATUS", "COMPLETE");
     let plan = plan.replace(r#""errors": []"#, &format!(r#""errors": [{errors}]"#));
     response("200 OK", JSON, &plan)
 }
 
 /// Adds the header to `reply` which reports that the command has started operation 7.
-pub(crate) fn started(reply: &str) -> String {
+pub(crate) fn with_operation_header(reply: &str) -> String {
     reply.replacen("\r\n", "\r\noperation-id: 7\r\n", 1)
 }
 
 /// Returns a response that describes operation 7 in `state`. `fields` is appended to its JSON
 /// object.
-pub(crate) fn operation(state: &str, fields: &str) -> String {
+pub(crate) fn operation_response(state: &str, fields: &str) -> String {
     let body = format!(
         r#"{{"id": "7", "request": "", "author": "", "started_at_ms": 1, "state": "{state}"{fields}}}"#
     );
@@ -133,10 +133,15 @@ pub(crate) fn operation(state: &str, fields: &str) -> String {
 
 #[test]
 fn a_command_stays_until_its_operation_has_succeeded() {
-    let accepted = started(&response("200 OK", JSON, r#"{"pod":"etcd-0","tasks":[]}"#));
+    let accepted = with_operation_header(&response(
+        "200 OK",
+        JSON,
+        r#"{"pod":"etcd-0","tasks":[]}"#,
+    ));
     // A complete plan does not end the wait, and neither does a restart of the scheduler.
-    let done = status("recovery", 1, 1).replace("STARTING", "COMPLETE");
-    let [running, succeeded] = ["running", "succeeded"].map(|state| operation(state, ""));
+    let done = status_response("recovery", 1, 1).replace("STARTING", "COMPLETE");
+    let [running, succeeded] =
+        ["running", "succeeded"].map(|state| operation_response(state, ""));
     let unavailable = response("503 Service Unavailable", TEXT, "");
     let answers = [
         &accepted,
@@ -175,15 +180,16 @@ fn a_command_stays_until_its_operation_has_succeeded() {
 /// out, and waits for that.
 #[test]
 fn an_update_without_changes_follows_the_first_deployment() {
-    let (unchanged, file) = change();
-    let formed = status("update", 1, 1);
-    let deploying = operation("running", r#", "progress": {"stage": "deploying"}"#);
+    let (unchanged, file) = options_change_fixture();
+    let formed = status_response("update", 1, 1);
+    let deploying =
+        operation_response("running", r#", "progress": {"stage": "deploying"}"#);
     let answers = [
         &unchanged,
         &deploying,
         &deploying,
         &formed,
-        &operation("succeeded", ""),
+        &operation_response("succeeded", ""),
         &formed,
     ];
     let stand_in = StandIn::answering(&answers);
@@ -208,13 +214,16 @@ fn an_update_without_changes_follows_the_first_deployment() {
 
 #[test]
 fn an_update_ends_at_the_pause_of_a_tls_switch() {
-    let (changed, file) = change();
-    let paused = operation(
+    let (changed, file) = options_change_fixture();
+    let paused = operation_response(
         "running",
         r#", "progress": {"stage": "awaiting_clients", "waiting": "use https"}"#,
     );
-    let stand_in =
-        StandIn::answering(&[&started(&changed), &paused, &status("update", 1, 1)]);
+    let stand_in = StandIn::answering(&[
+        &with_operation_header(&changed),
+        &paused,
+        &status_response("update", 1, 1),
+    ]);
     let (options, url) = (file.path().display(), stand_in.url());
     let outcome = run(
         &format!("update start --options {options} --wait --url {url}"),
@@ -226,7 +235,7 @@ fn an_update_ends_at_the_pause_of_a_tls_switch() {
     );
 }
 
-fn refused(code: &str, why: &str) -> String {
+fn conflict_response(code: &str, why: &str) -> String {
     let body = format!(r#"{{"code": "{code}", "message": "{why}"}}"#);
     response("409 Conflict", JSON, &body)
 }
@@ -238,9 +247,9 @@ fn a_drain_that_is_waited_for_ends_when_the_host_may_be_deleted() {
     let answer = r#"{"host":"10.0.0.3","message":"10.0.0.3 may be deleted"}"#;
     let deletable = response("200 OK", JSON, answer);
     let [other_pod_moves, moves] =
-        ["etcd-0 moves", "etcd-2 moves"].map(|it| refused("not_yet", it));
+        ["etcd-0 moves", "etcd-2 moves"].map(|it| conflict_response("not_yet", it));
     let [no_quorum, stays] =
-        ["no quorum", "etcd-2 is there"].map(|it| refused("not_now", it));
+        ["no quorum", "etcd-2 is there"].map(|it| conflict_response("not_now", it));
     let [drain, may_delete] = ["POST /v1/agents/h/drain", "GET /v1/agents/h/may-delete"];
     let check = |answers: &[&String],
                  code: i32,
@@ -264,7 +273,7 @@ fn a_drain_that_is_waited_for_ends_when_the_host_may_be_deleted() {
     };
     // At first the drain is refused, because a pod is still moving off another host. The CLI
     // retries it.
-    let (get_status, busy) = ("GET /v1/status", status("recovery", 0, 1));
+    let (get_status, busy) = ("GET /v1/status", status_response("recovery", 0, 1));
     let expected_requests = [
         drain, drain, may_delete, get_status, may_delete, get_status, may_delete,
     ];
@@ -307,8 +316,8 @@ fn a_host_may_be_deleted_if_the_scheduler_says_so() {
             response("200 OK", JSON, r#"{"host":"h","message":"yes"}"#),
             0,
         ),
-        (refused("not_yet", "etcd-2 moves"), 1),
-        (refused("not_now", "etcd-2 is there"), 1),
+        (conflict_response("not_yet", "etcd-2 moves"), 1),
+        (conflict_response("not_now", "etcd-2 is there"), 1),
         (response("404 Not Found", TEXT, ""), 76),
         (response("503 Service Unavailable", TEXT, ""), 69),
     ] {
@@ -342,7 +351,7 @@ fn backup_create_waits_for_a_takeover_and_reports_the_interruption() {
     let unknown = r#"{"code": "not_found", "message": "there is no complete backup b1"}"#;
     let stand_in = StandIn::answering(&[
         &standing_by,
-        &refused("busy", "backup b0 is in progress"),
+        &conflict_response("busy", "backup b0 is in progress"),
         &response("202 Accepted", JSON, running),
         "",
         &standing_by,
@@ -366,8 +375,10 @@ fn the_dry_run_of_state_restore_waits_for_the_lock() {
         TEXT,
         "This scheduler is standing by.",
     );
-    let stand_in =
-        StandIn::answering(&[&standing_by, &refused("not_now", "there is no copy")]);
+    let stand_in = StandIn::answering(&[
+        &standing_by,
+        &conflict_response("not_now", "there is no copy"),
+    ]);
     let outcome = run("state restore --yes", &[("ETCDFW_URL", &stand_in.url())]);
     assert!(
         outcome.error.contains("there is no copy"),
@@ -385,7 +396,7 @@ fn backup_create_joins_the_schedulers_own_verification() {
     let stand_in = StandIn::answering(&[
         &backup(""),
         &backup(""),
-        &refused("busy", "backup b1 is being verified"),
+        &conflict_response("busy", "backup b1 is being verified"),
         &backup(r#", "is_being_verified": true"#),
         &backup(r#", "verified": {"at_ms": 2}"#),
     ]);

@@ -3,18 +3,20 @@
 
 use serde_json::json;
 
-use crate::commands::{change, operation, plan, status};
+use crate::commands::{
+    complete_plan_response, operation_response, options_change_fixture, status_response,
+};
 use crate::stand_in::{Ended, StandIn, response, run};
 use crate::{JSON, TEXT};
 
-const OLD: &str = "2027-01-02T10:00:00.000Z";
-const CURRENT: &str = "2027-01-02T11:00:00.000Z";
+const OLD_APP_VERSION: &str = "2027-01-02T10:00:00.000Z";
+const CURRENT_APP_VERSION: &str = "2027-01-02T11:00:00.000Z";
 
 /// Returns Marathon's response for the scheduler's app, with one running task of the given app
 /// version.
 fn app(version: &str, is_healthy: bool) -> String {
     let app = json!({"app": {
-        "instances": 1, "versionInfo": {"lastConfigChangeAt": CURRENT}, "healthChecks": [{}],
+        "instances": 1, "versionInfo": {"lastConfigChangeAt": CURRENT_APP_VERSION}, "healthChecks": [{}],
         "tasks": [{"state": "TASK_RUNNING", "version": version}], "tasksHealthy": u8::from(is_healthy),
     }});
     ok(&app.to_string())
@@ -28,13 +30,13 @@ fn no_route() -> String {
     response("404 Not Found", TEXT, "404 Not Found: service not found.")
 }
 
-fn described() -> String {
+fn cosmos_description() -> String {
     ok(r#"{"package": {"version": "1"}, "userProvidedOptions": {"node": {"count": 5}}}"#)
 }
 
 /// Runs the CLI against a mock DC/OS that gives `answers` in order, and asserts that all were
 /// requested. Returns the result and the requests.
-fn through_dcos(command_line: &str, answers: &[&String]) -> (Ended, Vec<String>) {
+fn run_through_dcos(command_line: &str, answers: &[&String]) -> (Ended, Vec<String>) {
     let stand_in = StandIn::answering(answers);
     let url = stand_in.url();
     let outcome = run(
@@ -53,18 +55,21 @@ fn through_dcos(command_line: &str, answers: &[&String]) -> (Ended, Vec<String>)
 
 #[test]
 fn an_update_waits_for_the_health_check_and_then_for_the_new_scheduler() {
-    let (changed, file) = change();
-    let (starting, healthy, outdated) =
-        (app(CURRENT, false), app(CURRENT, true), app(OLD, true));
-    let [busy, done] = [0, 1].map(|complete| status("update", complete, 9));
+    let (changed, file) = options_change_fixture();
+    let (starting, healthy, outdated) = (
+        app(CURRENT_APP_VERSION, false),
+        app(CURRENT_APP_VERSION, true),
+        app(OLD_APP_VERSION, true),
+    );
+    let [busy, done] = [0, 1].map(|complete| status_response("update", complete, 9));
     let (options, accepted) = (ok(r#"{"options": {}}"#), ok("{}"));
     let command_line = format!("update start --options {} --wait", file.path().display());
-    let (outcome, requests) = through_dcos(
+    let (outcome, requests) = run_through_dcos(
         &command_line,
         &[
             &starting,
             &healthy,
-            &described(),
+            &cosmos_description(),
             &options,
             &changed,
             &accepted,
@@ -74,8 +79,8 @@ fn an_update_waits_for_the_health_check_and_then_for_the_new_scheduler() {
             &no_route(),
             &starting,
             &busy,
-            &operation("running", ""),
-            &operation("succeeded", ""),
+            &operation_response("running", ""),
+            &operation_response("succeeded", ""),
             &done,
         ],
     );
@@ -100,16 +105,16 @@ fn an_update_waits_for_the_health_check_and_then_for_the_new_scheduler() {
 /// suppress the preview.
 #[test]
 fn without_marathon_the_new_scheduler_is_told_by_its_connection() {
-    let (changed, file) = change();
+    let (changed, file) = options_change_fixture();
     let forbidden = response("403 Forbidden", TEXT, "");
     let unavailable = response("503 Service Unavailable", TEXT, "");
-    let [old, new] = [5, 9].map(|since_ms| status("update", 1, since_ms));
+    let [old, new] = [5, 9].map(|since_ms| status_response("update", 1, since_ms));
     let command_line = format!("update start --options {} --wait", file.path().display());
-    let (outcome, _) = through_dcos(
+    let (outcome, _) = run_through_dcos(
         &command_line,
         &[
             &forbidden,
-            &described(),
+            &cosmos_description(),
             &unavailable,
             &changed,
             &old,
@@ -120,10 +125,10 @@ fn without_marathon_the_new_scheduler_is_told_by_its_connection() {
             &new,
             &no_route(),
             &forbidden,
-            &described(),
+            &cosmos_description(),
             &new,
-            &operation("running", ""),
-            &operation("succeeded", ""),
+            &operation_response("running", ""),
+            &operation_response("succeeded", ""),
             &new,
         ],
     );
@@ -139,14 +144,14 @@ fn without_marathon_the_new_scheduler_is_told_by_its_connection() {
 /// through Cosmos.
 #[test]
 fn a_step_back_through_dcos() {
-    let (changed, _) = change();
+    let (changed, _) = options_change_fixture();
     let (options, accepted) = (ok(r#"{"options": {}}"#), ok("{}"));
-    let (outcome, requests) = through_dcos(
+    let (outcome, requests) = run_through_dcos(
         "update cancel",
         &[
-            &app(CURRENT, true),
+            &app(CURRENT_APP_VERSION, true),
             &changed,
-            &described(),
+            &cosmos_description(),
             &options,
             &changed,
             &accepted,
@@ -170,7 +175,7 @@ fn cosmos_is_skipped_only_if_the_scheduler_has_refused_nothing() {
         "restarts_members": false, "order": [], "warnings": []}"#,
     );
     let with_conditions = |conditions: Vec<etcd_conditions::Condition>| {
-        let response = status("update", 1, 1);
+        let response = status_response("update", 1, 1);
         let (_, body) = response.split_once("\r\n\r\n").unwrap();
         let mut status: serde_json::Value = serde_json::from_str(body).unwrap();
         status["conditions"] = json!(conditions);
@@ -180,13 +185,13 @@ fn cosmos_is_skipped_only_if_the_scheduler_has_refused_nothing() {
         etcd_conditions::Code::OptionsRefused,
         "why",
     );
-    let (healthy, options) = (app(CURRENT, true), ok(r#"{"options": {}}"#));
-    let preview = [&healthy, &described(), &options, &unchanged];
+    let (healthy, options) = (app(CURRENT_APP_VERSION, true), ok(r#"{"options": {}}"#));
+    let preview = [&healthy, &cosmos_description(), &options, &unchanged];
     for (rest, calls_cosmos) in [
         (vec![&with_conditions(Vec::new())], false),
         (vec![&with_conditions(vec![refused]), &ok("{}")], true),
     ] {
-        let (outcome, requests) = through_dcos(
+        let (outcome, requests) = run_through_dcos(
             "update start --set node.count=5",
             &[&preview[..], &rest].concat(),
         );
@@ -204,18 +209,26 @@ fn cosmos_is_skipped_only_if_the_scheduler_has_refused_nothing() {
 
 #[test]
 fn an_update_that_the_scheduler_has_not_received_is_not_complete() {
-    let outdated = app(OLD, true);
+    let outdated = app(OLD_APP_VERSION, true);
     for (command_line, answer, expected) in [
-        ("update status", plan(""), "(PENDING)"),
+        ("update status", complete_plan_response(""), "(PENDING)"),
         (
             "plan status deploy --json",
-            plan(""),
+            complete_plan_response(""),
             r#""status": "PENDING""#,
         ),
-        ("status", status("update", 1, 1), "has not received"),
-        ("status --json", status("update", 1, 1), "has not received"),
+        (
+            "status",
+            status_response("update", 1, 1),
+            "has not received",
+        ),
+        (
+            "status --json",
+            status_response("update", 1, 1),
+            "has not received",
+        ),
     ] {
-        let (outcome, _) = through_dcos(command_line, &[&answer, &outdated]);
+        let (outcome, _) = run_through_dcos(command_line, &[&answer, &outdated]);
         assert!(
             outcome.out.contains(expected),
             "{command_line}: {}",
@@ -239,9 +252,14 @@ fn a_command_waits_for_the_route_of_an_app_that_marathon_has() {
         r#"{"code": "not_checked", "message": "not yet"}"#,
     );
     let accepted = ok(r#"{"pod": "etcd-0", "tasks": []}"#);
-    let (outcome, _) = through_dcos(
+    let (outcome, _) = run_through_dcos(
         "pod restart etcd-0",
-        &[&no_route(), &app(CURRENT, false), &unchecked, &accepted],
+        &[
+            &no_route(),
+            &app(CURRENT_APP_VERSION, false),
+            &unchecked,
+            &accepted,
+        ],
     );
     assert_eq!(outcome.code, 0, "{}", outcome.error);
     assert!(
@@ -253,12 +271,12 @@ fn a_command_waits_for_the_route_of_an_app_that_marathon_has() {
 
 #[test]
 fn a_replacement_of_unreadable_options_goes_to_the_scheduler_first() {
-    let (changed, file) = change();
+    let (changed, file) = options_change_fixture();
     let (_, body) = changed.split_once("\r\n\r\n").unwrap();
     let changed = ok(&body.replacen('{', r#"{"replaces_unreadable": true,"#, 1));
     let answers = [
-        &app(CURRENT, true),
-        &described(),
+        &app(CURRENT_APP_VERSION, true),
+        &cosmos_description(),
         &changed,
         &changed,
         &ok("{}"),
@@ -266,7 +284,7 @@ fn a_replacement_of_unreadable_options_goes_to_the_scheduler_first() {
     ];
     let command_line =
         format!("update start --replace --options {}", file.path().display());
-    let (outcome, requests) = through_dcos(&command_line, &answers);
+    let (outcome, requests) = run_through_dcos(&command_line, &answers);
     assert_eq!(outcome.code, 0, "{}", outcome.error);
     assert!(
         requests[3].contains("target?replace=true "),
@@ -276,7 +294,8 @@ fn a_replacement_of_unreadable_options_goes_to_the_scheduler_first() {
         requests[5].starts_with("POST /cosmos/service/update"),
         "{requests:#?}"
     );
-    let (outcome, _) = through_dcos(&format!("{command_line} --dry-run"), &answers[..3]);
+    let (outcome, _) =
+        run_through_dcos(&format!("{command_line} --dry-run"), &answers[..3]);
     assert_eq!(outcome.code, 0, "{}", outcome.error);
 }
 
@@ -287,11 +306,11 @@ fn an_upgrade_can_set_an_option_that_only_the_next_version_knows() {
     let described = json!({
         "package": {"version": "1", "config": config}, "userProvidedOptions": {"node": {"count": 5}},
     });
-    let (changed, _) = change();
-    let (outcome, requests) = through_dcos(
+    let (changed, _) = options_change_fixture();
+    let (outcome, requests) = run_through_dcos(
         "update start --package-version=2 --set etcd.reclaim_history=false",
         &[
-            &app(CURRENT, true),
+            &app(CURRENT_APP_VERSION, true),
             &ok(&described.to_string()),
             &ok(r#"{"options": {}}"#),
             &changed,
@@ -318,10 +337,14 @@ fn an_upgrade_from_2_0_0_can_keep_the_minor_version_of_etcd() {
     let described = ok(
         &json!({"package": {"version": "2.0.0"}, "userProvidedOptions": {}}).to_string(),
     );
-    let (app, (changed, _), accepted) = (app(CURRENT, true), change(), ok("{}"));
+    let (app, (changed, _), accepted) = (
+        app(CURRENT_APP_VERSION, true),
+        options_change_fixture(),
+        ok("{}"),
+    );
     let options = ok(r#"{"options": {}}"#);
     let command_line = "update start --package-version=2.1.0 --set etcd.version=3.6";
-    let (outcome, requests) = through_dcos(
+    let (outcome, requests) = run_through_dcos(
         command_line,
         &[&app, &described, &options, &changed, &accepted, &accepted],
     );
@@ -331,7 +354,8 @@ fn an_upgrade_from_2_0_0_can_keep_the_minor_version_of_etcd() {
         "{requests:#?}"
     );
 
-    let (outcome, _) = through_dcos(&format!("{command_line}.17"), &[&app, &described]);
+    let (outcome, _) =
+        run_through_dcos(&format!("{command_line}.17"), &[&app, &described]);
     assert!(
         outcome.code != 0 && outcome.error.contains("Use 3.6 to keep"),
         "{}",

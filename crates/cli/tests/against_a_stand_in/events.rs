@@ -11,7 +11,7 @@ fn event(sequence: u64, pod: Option<&str>) -> Value {
     })
 }
 
-fn list(events: &[Value], missed: bool) -> String {
+fn event_list_response(events: &[Value], missed: bool) -> String {
     let list = json!({"events": events, "oldest": 2, "newest": 5, "missed": missed});
     response("200 OK", JSON, &list.to_string())
 }
@@ -32,7 +32,10 @@ fn the_tail_starts_after_the_last_event_that_is_left_out() {
         ("--tail 3 --since 4", "?since=4"),
         ("--tail 1 --since 2", "?since=4"),
     ] {
-        let stand_in = StandIn::answering(&[list(&events, false), list(&[], false)]);
+        let stand_in = StandIn::answering(&[
+            event_list_response(&events, false),
+            event_list_response(&[], false),
+        ]);
         let outcome = run(&format!("events {flags} --url {}", stand_in.url()), &[]);
         assert_eq!(
             (outcome.code, outcome.out.as_str()),
@@ -55,8 +58,10 @@ fn a_gap_stands_where_events_are_missing() {
     }
     events[1]["why"] = json!("a crash");
     let line = |since: u64, number: usize| {
-        let (outcome, _) =
-            against(&format!("events --since {since}"), &list(&events, true));
+        let (outcome, _) = against(
+            &format!("events --since {since}"),
+            &event_list_response(&events, true),
+        );
         outcome.out.lines().nth(number).unwrap().to_owned()
     };
     assert_eq!(

@@ -11,7 +11,7 @@ use crate::stand_in::{response, run, with_handler};
 
 /// A test case: a command, the scheduler's responses, and the cause that the error message must
 /// contain.
-struct Row {
+struct FailureCase {
     command: &'static str,
     /// The command's arguments. `FILE` is replaced by the path of a new file, and `SNAPSHOT` by
     /// that of an existing file.
@@ -23,9 +23,9 @@ struct Row {
     routes: Vec<(String, Vec<String>)>,
 }
 
-impl Row {
+impl FailureCase {
     fn new(command: &'static str, arguments: &str, cause: &'static str) -> Self {
-        Row {
+        FailureCase {
             command,
             arguments: arguments.to_owned(),
             cause,
@@ -35,7 +35,7 @@ impl Row {
     }
 
     /// Sets the responses of a route, overriding any that were set before.
-    fn on(mut self, route: &str, replies: impl Into<Vec<String>>) -> Self {
+    fn with_replies(mut self, route: &str, replies: impl Into<Vec<String>>) -> Self {
         self.routes.insert(0, (route.to_owned(), replies.into()));
         self
     }
@@ -55,7 +55,7 @@ impl Row {
 
     /// Runs the command. Returns a description of the result unless the command has failed as
     /// expected.
-    fn mismatch(mut self) -> Option<String> {
+    fn run_and_find_mismatch(mut self) -> Option<String> {
         let directory = tempfile::tempdir().unwrap();
         let [file, snapshot] =
             ["new.db", "old.db"].map(|name| directory.path().join(name));
@@ -96,12 +96,12 @@ impl Row {
 fn each_waiting_command_fails_with_the_cause() {
     // Run the cases in parallel, since the commands mostly sleep between requests. Starting all at
     // once would starve the other tests.
-    const AT_ONCE: usize = 8;
-    let (mut rows, mut mismatches) = (rows::all().into_iter(), Vec::new());
+    const MAX_CONCURRENT_CASES: usize = 8;
+    let (mut rows, mut mismatches) = (rows::all_cases().into_iter(), Vec::new());
     while rows.len() > 0 {
-        let batch = rows.by_ref().take(AT_ONCE);
+        let batch = rows.by_ref().take(MAX_CONCURRENT_CASES);
         let runs: Vec<_> = batch
-            .map(|row| std::thread::spawn(|| row.mismatch()))
+            .map(|row| std::thread::spawn(|| row.run_and_find_mismatch()))
             .collect();
         mismatches.extend(runs.into_iter().filter_map(|run| run.join().unwrap()));
     }
@@ -110,7 +110,7 @@ fn each_waiting_command_fails_with_the_cause() {
 
 /// The commands that need no test case, because they exit as soon as they have a response, or
 /// follow a stream until they are interrupted.
-const NOT_WAITING: &str = "status, health, doctor, plan list, plan status, plan pause, \
+const NON_WAITING_COMMANDS: &str = "status, health, doctor, plan list, plan status, plan pause, \
     plan force-complete, pod list, pod status, pod info, agent list, \
     agent may-delete, volume list, operation list, update history, member list, endpoints, tls status, tls authority, tls issue, tls export-ca, events, \
     logs, backup list, backup show, backup accept, backup pin, backup unpin, backup delete, backup discard-kept-data, partial-restore status, \
@@ -126,14 +126,16 @@ fn each_waiting_command_has_a_row() {
         line.starts_with("| `--wait` |")
             || line.starts_with("Shared flags:") && line.contains("`--wait`")
     };
-    let rows = rows::all();
+    let rows = rows::all_cases();
     for (command, help) in reference::commands() {
         let mut command_cases = rows.iter().filter(|row| row.command == command);
         let is_covered = if help.lines().any(lists_wait) {
             command_cases.any(|row| row.arguments.contains("--wait"))
         } else {
             command_cases.next().is_some()
-                || NOT_WAITING.split(", ").any(|words| words == command)
+                || NON_WAITING_COMMANDS
+                    .split(", ")
+                    .any(|words| words == command)
         };
         assert!(
             is_covered,

@@ -8,7 +8,7 @@ use crate::{JSON, reference, samples};
 
 /// The expected requests. A line that starts with `$ ` is a command line, and the lines after it
 /// are its requests. `DIR` stands for an empty directory.
-const RECORDED: &str = include_str!("requests.txt");
+const EXPECTED_REQUESTS: &str = include_str!("requests.txt");
 
 /// Responds to the reads that commands make before their main request. Every other request gets a
 /// 400, which ends the command.
@@ -48,7 +48,10 @@ fn requests_of(line: &str) -> String {
 #[test]
 fn each_command_sends_its_recorded_requests() {
     let mut sent = String::new();
-    for line in RECORDED.lines().filter_map(|line| line.strip_prefix("$ ")) {
+    for line in EXPECTED_REQUESTS
+        .lines()
+        .filter_map(|line| line.strip_prefix("$ "))
+    {
         sent += &format!("$ {line}\n{}", requests_of(line));
     }
     expect_test::expect_file!["requests.txt"].assert_eq(&sent);
@@ -66,7 +69,7 @@ fn each_command_that_sends_a_request_is_recorded() {
         "completion",
         "manual",
     ];
-    let recorded = RECORDED
+    let recorded = EXPECTED_REQUESTS
         .replace("$ debug config", "$ config")
         .replace(" pods ", " pod ");
     for (command, _) in reference::commands() {

@@ -22,7 +22,7 @@ use crate::wal::records::{RECORD_SNAPSHOT, RECORD_STATE, Records};
 
 /// How many bytes of bbolt's root page are searched for the applied index. The page is shorter than
 /// this, even with the small buckets that are stored inline.
-const SEARCHED_BYTES: usize = 64 << 10;
+const MAX_SEARCH_BYTES: usize = 64 << 10;
 
 #[derive(Message)]
 struct SnapshotFile {
@@ -112,7 +112,7 @@ pub fn advance_raft_index(data_dir: &Path, index: u64) -> io::Result<()> {
 fn applied_index_offset(database: &Path) -> io::Result<u64> {
     let file = File::open(database)?;
     let contents = Pages::read(&file)?.finish().map_err(io::Error::other)?;
-    let mut page = vec![0; SEARCHED_BYTES];
+    let mut page = vec![0; MAX_SEARCH_BYTES];
     let length = file.read_at(&mut page, contents.applied_page_offset)?;
     let entry = [APPLIED_INDEX_KEY, &contents.applied_index.to_be_bytes()].concat();
     let found = page[..length]

@@ -13,7 +13,7 @@ use etcd_keys::history::History;
 use tokio::time::{sleep, timeout};
 
 use crate::copies::copied;
-use crate::keys::{leased, revision, start};
+use crate::keys::{lease_options, revision, start};
 use crate::servers::{START_LIMIT, TestCluster};
 
 fn metrics(cluster: &TestCluster) -> String {
@@ -91,7 +91,7 @@ async fn a_watch_and_a_snapshot_yield_the_same_changes_up_to_a_large_range_delet
     let mut watched = Vec::new();
     for number in 1..=10 {
         client
-            .put(format!("key/{number:0500}"), "", leased(lease))
+            .put(format!("key/{number:0500}"), "", lease_options(lease))
             .await
             .unwrap();
         while watched.len() < number {
@@ -106,9 +106,9 @@ async fn a_watch_and_a_snapshot_yield_the_same_changes_up_to_a_large_range_delet
     assert!(matches!(ended, Err(WatchError::TooLarge)), "{ended:?}");
 
     client.compact(3, None).await.unwrap();
-    member.check_retained(3).await.unwrap();
+    member.check_not_compacted(3).await.unwrap();
     assert!(matches!(
-        member.check_retained(2).await,
+        member.check_not_compacted(2).await,
         Err(EtcdError::Compacted)
     ));
     let mut snapshot = tempfile::tempfile().unwrap();

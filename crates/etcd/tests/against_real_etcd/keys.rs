@@ -29,10 +29,10 @@ pub(crate) async fn start() -> (TestCluster, Client) {
     (cluster, client.unwrap())
 }
 
-async fn read(cluster: &TestCluster, prefix: &str) -> Database {
+async fn read_database(cluster: &TestCluster, prefix: &str) -> Database {
     let filter = ReadFilter {
         prefix: prefix.into(),
-        values: true,
+        keeps_values: true,
         ..ReadFilter::default()
     };
     let scratch = Scratch {
@@ -52,7 +52,7 @@ pub(crate) async fn revision(client: &mut Client) -> i64 {
         .revision()
 }
 
-pub(crate) fn leased(lease: i64) -> Option<PutOptions> {
+pub(crate) fn lease_options(lease: i64) -> Option<PutOptions> {
     Some(PutOptions::new().with_lease(lease))
 }
 
@@ -73,7 +73,7 @@ impl RandomHistory {
             0..45 => drop(client.put(key, value, None).await.unwrap()),
             45..55 => {
                 let lease = rng.choice(&self.leases).map_or(0, |it| it.0);
-                client.put(key, value, leased(lease)).await.unwrap();
+                client.put(key, value, lease_options(lease)).await.unwrap();
             }
             55..65 => drop(client.delete(key, None).await.unwrap()),
             65..68 => {
@@ -125,7 +125,7 @@ pub(crate) type Record = (Vec<u8>, [i64; 4], Vec<u8>);
 /// Returns the keys that the database file reader finds at revision `at_revision`.
 pub(crate) fn keys_in_file(database: &Database, at_revision: i64) -> Vec<Record> {
     let mut seen = Vec::new();
-    let result = database.keys(at_revision, &mut |name, key| {
+    let result = database.for_each_key(at_revision, &mut |name, key| {
         assert!(at_revision < database.revision || key.current == key.at_revision);
         if let Some(it) = key.at_revision {
             let numbers = [it.create_revision, it.mod_revision, it.version, it.lease];
@@ -165,7 +165,7 @@ async fn the_reader_sees_what_etcd_gives_after_random_histories() {
                 history.step(&mut client, &mut rng).await;
             }
             let (database, context) = (
-                read(&cluster, "").await,
+                read_database(&cluster, "").await,
                 format!("seed {seed}, round {round}"),
             );
             let newest = revision(&mut client).await;
@@ -192,7 +192,7 @@ async fn the_reader_sees_what_etcd_gives_after_random_histories() {
                 client.user_add(&*name, "secret", None).await.unwrap();
                 client.user_grant_role(name, "reader").await.unwrap();
             }
-            let users = read(&cluster, "").await.users;
+            let users = read_database(&cluster, "").await.users;
             assert!(users.iter().all(|it| it.roles == ["reader"]));
             let names: Vec<_> = users.into_iter().map(|it| it.name).collect();
             assert_eq!(names, client.user_list().await.unwrap().users());
@@ -211,7 +211,7 @@ async fn run_restore_pass(
     let (member, mut sent) = (cluster.members[0].client().await, 0);
     let mut transact = |writes: &[Write]| {
         let answer = Handle::current()
-            .block_on(member.write_unchanged(writes))
+            .block_on(member.write_if_unchanged(writes))
             .unwrap();
         sent += 1;
         (sent != crash_at_transaction)
@@ -239,7 +239,7 @@ fn keys_with_remark(tally: &Tally, why: KeyRemark) -> String {
 }
 
 /// Returns all keys as `key=value` pairs. A `*` marks a key with a lease.
-async fn all(client: &mut Client) -> String {
+async fn format_all_keys(client: &mut Client) -> String {
     let answer = client
         .get("", Some(GetOptions::new().with_all_keys()))
         .await
@@ -279,10 +279,10 @@ async fn a_restore_minds_leases_and_other_writers() {
         let mut leases = Vec::new();
         for key in ["/d-ended", "/d-ends", "/d-lives"] {
             let lease = client.lease_grant(3000, None).await.unwrap().id();
-            client.put(key, "old", leased(lease)).await.unwrap();
+            client.put(key, "old", lease_options(lease)).await.unwrap();
             leases.push(lease);
         }
-        let backup = read(&cluster, "/").await;
+        let backup = read_database(&cluster, "/").await;
         delete_prefix(&mut client, "/d-").await;
         client.lease_revoke(leases[0]).await.unwrap();
         for key in ["/changed", "/new", "out"] {
@@ -297,7 +297,7 @@ async fn a_restore_minds_leases_and_other_writers() {
         };
         client.put("/d-early", "theirs", None).await.unwrap();
         client.delete("/went", None).await.unwrap();
-        let current = read(&cluster, "/").await;
+        let current = read_database(&cluster, "/").await;
         client.put("/d-late", "theirs", None).await.unwrap();
         client.lease_revoke(leases[1]).await.unwrap();
 
@@ -317,7 +317,7 @@ async fn a_restore_minds_leases_and_other_writers() {
             "/changed=old /d-early=theirs{ended} /d-late=theirs /d-lives=old* /d-plain=old{new} \
              /same=old out=new"
         );
-        assert_eq!(all(&mut client).await, expected);
+        assert_eq!(format_all_keys(&mut client).await, expected);
         assert_eq!(
             [
                 tally.added,
@@ -346,12 +346,12 @@ async fn a_restore_that_dies_after_any_transaction_writes_nothing_twice() {
             .await
             .unwrap();
     }
-    let backup = read(&cluster, "/").await;
+    let backup = read_database(&cluster, "/").await;
     for (crash_at_transaction, compacts) in
         [(1, false), (2, false), (3, false), (2, true)]
     {
         delete_prefix(&mut client, "/").await;
-        let current = read(&cluster, "/").await;
+        let current = read_database(&cluster, "/").await;
         let order = PrefixOrder {
             revision: current.revision,
             ..PrefixOrder::default()
@@ -368,7 +368,7 @@ async fn a_restore_that_dies_after_any_transaction_writes_nothing_twice() {
             );
             client.compact(newest, Some(physical)).await.unwrap();
         }
-        let current = read(&cluster, "/").await;
+        let current = read_database(&cluster, "/").await;
         let tally = run_restore_pass(&cluster, &order, [&backup, &current], 0)
             .await
             .unwrap();
@@ -385,7 +385,7 @@ async fn a_restore_that_dies_after_any_transaction_writes_nothing_twice() {
             ),
             expected
         );
-        let all = all(&mut client).await;
+        let all = format_all_keys(&mut client).await;
         assert!(all.starts_with("/001=theirs /002=old"), "{all}");
         assert_eq!(all.matches("=old").count() as u64, tally.added);
         assert_eq!(
@@ -401,9 +401,9 @@ async fn a_lock_stays_with_its_owner_unless_a_flag_says_otherwise() {
     let former = client.lease_grant(3000, None).await.unwrap().id();
     let owner = client.lease_grant(3000, None).await.unwrap().id();
     for (key, lease) in [("/data", 0), ("/leader", former), ("/released", former)] {
-        client.put(key, "old", leased(lease)).await.unwrap();
+        client.put(key, "old", lease_options(lease)).await.unwrap();
     }
-    let backup = read(&cluster, "/").await;
+    let backup = read_database(&cluster, "/").await;
     for (flag, expected, remark, keys) in [
         (
             "with",
@@ -438,9 +438,9 @@ async fn a_lock_stays_with_its_owner_unless_a_flag_says_otherwise() {
     ] {
         delete_prefix(&mut client, "/").await;
         for (key, lease) in [("/data", 0), ("/leader", owner), ("/lock", owner)] {
-            client.put(key, "new", leased(lease)).await.unwrap();
+            client.put(key, "new", lease_options(lease)).await.unwrap();
         }
-        let current = read(&cluster, "/").await;
+        let current = read_database(&cluster, "/").await;
         let order = PrefixOrder {
             delete_new: flag == "delete",
             with_leased: !flag.is_empty(),
@@ -452,7 +452,7 @@ async fn a_lock_stays_with_its_owner_unless_a_flag_says_otherwise() {
         let tally = run_restore_pass(&cluster, &order, [&backup, &current], 0)
             .await
             .unwrap();
-        assert_eq!(all(&mut client).await, expected, "{flag}");
+        assert_eq!(format_all_keys(&mut client).await, expected, "{flag}");
         assert_eq!(keys_with_remark(&tally, remark), keys, "{flag}");
     }
 }
@@ -474,9 +474,9 @@ async fn the_preview_predicts_the_growth_of_the_database() {
             let puts: Vec<_> = (first..first + 20).map(put).collect();
             client.txn(Txn::new().and_then(puts)).await.unwrap();
         }
-        let backup = read(&cluster, &prefix).await;
+        let backup = read_database(&cluster, &prefix).await;
         delete_prefix(&mut client, &prefix).await;
-        let current = read(&cluster, &prefix).await;
+        let current = read_database(&cluster, &prefix).await;
         let order = PrefixOrder {
             revision: current.revision,
             ..PrefixOrder::default()
@@ -491,7 +491,8 @@ async fn the_preview_predicts_the_growth_of_the_database() {
         run_restore_pass(&cluster, &order, [&backup, &current], 0)
             .await
             .unwrap();
-        let grown = read(&cluster, &prefix).await.live_bytes() - current.live_bytes();
+        let grown =
+            read_database(&cluster, &prefix).await.live_bytes() - current.live_bytes();
         assert!(
             predicted.abs_diff(grown) < grown / 20,
             "values of {size} bytes: {predicted} predicted, {grown} used"
@@ -505,7 +506,7 @@ async fn recorded_deletions_keep_the_tally_through_compactions() {
     for key in ["/added", "/overwritten", "/same", "/theirs"] {
         client.put(key, "old", None).await.unwrap();
     }
-    let backup = read(&cluster, "/").await;
+    let backup = read_database(&cluster, "/").await;
     client.delete("/added", None).await.unwrap();
     for key in ["/new-1", "/new-2", "/overwritten"] {
         client.put(key, "new", None).await.unwrap();
@@ -516,7 +517,7 @@ async fn recorded_deletions_keep_the_tally_through_compactions() {
         ..PrefixOrder::default()
     };
     client.delete("/theirs", None).await.unwrap();
-    let mut current = read(&cluster, "/").await;
+    let mut current = read_database(&cluster, "/").await;
     run_restore_pass(&cluster, &order, [&backup, &current], 0)
         .await
         .unwrap();
@@ -526,7 +527,7 @@ async fn recorded_deletions_keep_the_tally_through_compactions() {
     // removes them.
     let mut deletions = None;
     for compacted in [order.revision + 1, revision(&mut client).await] {
-        current = read(&cluster, "/").await;
+        current = read_database(&cluster, "/").await;
         let before = Restore {
             order: &order,
             backup: &backup,
@@ -537,7 +538,7 @@ async fn recorded_deletions_keep_the_tally_through_compactions() {
         let physical = CompactionOptions::new().with_physical();
         client.compact(compacted, Some(physical)).await.unwrap();
 
-        current = read(&cluster, "/").await;
+        current = read_database(&cluster, "/").await;
         let after = Restore {
             order: &order,
             backup: &backup,

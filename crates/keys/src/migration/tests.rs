@@ -12,10 +12,10 @@ use crate::reading::StoredKey;
 use crate::report::User;
 use crate::{ReadFilter, Scratch};
 
-const COPY: usize = 3;
+const COPY_INDEX: usize = 3;
 
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Data {
+struct MemberData {
     /// The value and lease of each put, by revision. The name of each key is its revision number.
     keys: BTreeMap<i64, (u8, i64)>,
     leases: BTreeMap<i64, i64>,
@@ -24,14 +24,14 @@ struct Data {
     is_unreadable: bool,
 }
 
-impl Data {
+impl MemberData {
     fn random(rng: &mut Rng) -> Self {
         let random_entries = |rng: &mut Rng| {
             (0..rng.u8(1..4))
                 .map(|number| (format!("n{number}"), "a".to_owned()))
                 .collect()
         };
-        Data {
+        MemberData {
             keys: (2..rng.i64(4..12))
                 .map(|revision| (revision, (rng.u8(..), rng.i64(0..3))))
                 .collect(),
@@ -137,15 +137,18 @@ fn the_result_is_equal_exactly_if_nothing_differs() {
     let mut rng = Rng::with_seed(seed);
     let mut kinds = BTreeSet::new();
     for _ in 0..400 {
-        let mut datasets = vec![Data::random(&mut rng); COPY + 1];
+        let mut datasets = vec![MemberData::random(&mut rng); COPY_INDEX + 1];
         let revision = datasets[0].reading().revision;
         // Member 0 is the reference member, from which the snapshot was taken.
-        for index in (1..=COPY).filter(|_| rng.u8(..4) == 0).collect::<Vec<_>>() {
-            kinds.insert(datasets[index].change(&mut rng, index == COPY));
+        for index in (1..=COPY_INDEX)
+            .filter(|_| rng.u8(..4) == 0)
+            .collect::<Vec<_>>()
+        {
+            kinds.insert(datasets[index].change(&mut rng, index == COPY_INDEX));
         }
         let (source, reference) = (datasets[0].database(), datasets[0].reading());
         let mut members = MemberReport::default();
-        for member in &datasets[1..COPY] {
+        for member in &datasets[1..COPY_INDEX] {
             let has_same_keys = member.database().digest(revision).unwrap()
                 == source.digest(revision).unwrap();
             let differences =
@@ -162,7 +165,8 @@ fn the_result_is_equal_exactly_if_nothing_differs() {
                 },
             );
         }
-        let comparison = compare(&datasets[COPY].database(), &source, revision).unwrap();
+        let comparison =
+            compare(&datasets[COPY_INDEX].database(), &source, revision).unwrap();
         assert_eq!(
             comparison.is_equal(&members),
             datasets.iter().all(|data| *data == datasets[0]),

@@ -22,17 +22,17 @@ const NO_FREELIST: u64 = u64::MAX;
 const DEPTH_LIMIT: u8 = 16;
 
 pub(crate) type Entry = (Vec<u8>, Vec<u8>);
-pub(crate) type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> io::Result<()>;
+pub(crate) type EntryVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> io::Result<()>;
 
-pub(crate) fn damaged() -> io::Error {
+pub(crate) fn damaged_error() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "the database is damaged")
 }
 
 fn child_page(branch: &[u8], element_offset: usize, depth: u8) -> io::Result<u64> {
     if depth >= DEPTH_LIMIT {
-        return Err(damaged());
+        return Err(damaged_error());
     }
-    u64_at(branch, element_offset + 8).ok_or_else(damaged)
+    u64_at(branch, element_offset + 8).ok_or_else(damaged_error)
 }
 
 pub(crate) struct Reader<'a> {
@@ -47,7 +47,7 @@ impl<'a> Reader<'a> {
             file.read_exact_at(&mut page, offset as u64)
                 .map(|()| Meta::read(&page))
         };
-        let first = meta_at(0)?.ok_or_else(damaged)?;
+        let first = meta_at(0)?.ok_or_else(damaged_error)?;
         let meta = match meta_at(first.page_size)? {
             Some(second) if second.transaction > first.transaction => second,
             _ => first,
@@ -78,16 +78,20 @@ impl<'a> Reader<'a> {
         Ok(entries)
     }
 
-    pub(crate) fn scan(&self, header: &[u8], visit: Visit<'_>) -> io::Result<()> {
-        match u64_at(header, 0).ok_or_else(damaged)? {
-            0 => self.walk(header.get(BUCKET..).ok_or_else(damaged)?, 0, visit),
+    pub(crate) fn scan(&self, header: &[u8], visit: EntryVisitor<'_>) -> io::Result<()> {
+        match u64_at(header, 0).ok_or_else(damaged_error)? {
+            0 => self.walk(header.get(BUCKET..).ok_or_else(damaged_error)?, 0, visit),
             root => self.walk(&self.page(root)?, 0, visit),
         }
     }
 
     /// Visits a sample of a bucket's entries, from leaves that are spread evenly over the bucket.
-    pub(crate) fn sample(&self, header: &[u8], visit: Visit<'_>) -> io::Result<()> {
-        match u64_at(header, 0).ok_or_else(damaged)? {
+    pub(crate) fn sample(
+        &self,
+        header: &[u8],
+        visit: EntryVisitor<'_>,
+    ) -> io::Result<()> {
+        match u64_at(header, 0).ok_or_else(damaged_error)? {
             0 => self.scan(header, visit),
             root => self.sample_below(root, 0, visit),
         }
@@ -97,7 +101,7 @@ impl<'a> Reader<'a> {
         &self,
         page_number: u64,
         depth: u8,
-        visit: Visit<'_>,
+        visit: EntryVisitor<'_>,
     ) -> io::Result<()> {
         const CHILDREN_PER_BRANCH: usize = 8;
         let page = self.page(page_number)?;
@@ -117,7 +121,7 @@ impl<'a> Reader<'a> {
 
     /// Counts a bucket's entries. Only the header of each leaf page is read.
     pub(crate) fn count(&self, header: &[u8]) -> io::Result<u64> {
-        match u64_at(header, 0).ok_or_else(damaged)? {
+        match u64_at(header, 0).ok_or_else(damaged_error)? {
             0 => Ok(self.collect(header)?.len() as u64),
             root => self.count_below(root, 0),
         }
@@ -127,7 +131,7 @@ impl<'a> Reader<'a> {
         let offset = page_number.checked_mul(self.meta.page_size as u64);
         let mut header = [0; HEADER];
         self.file
-            .read_exact_at(&mut header, offset.ok_or_else(damaged)?)?;
+            .read_exact_at(&mut header, offset.ok_or_else(damaged_error)?)?;
         if u16_at(&header, 8) == Some(LEAF) {
             return Ok(elements(&header).count() as u64);
         }
@@ -159,20 +163,21 @@ impl<'a> Reader<'a> {
                 Some((key.to_vec(), page.get(at + 8..at + ELEMENT)?.to_vec()))
             });
             let mut children: Vec<Entry> =
-                children.collect::<Option<_>>().ok_or_else(damaged)?;
-            (_, header) = children.pop().ok_or_else(damaged)?;
+                children.collect::<Option<_>>().ok_or_else(damaged_error)?;
+            (_, header) = children.pop().ok_or_else(damaged_error)?;
             levels.insert(0, children);
         }
-        Err(damaged())
+        Err(damaged_error())
     }
 
-    fn walk(&self, page: &[u8], depth: u8, visit: Visit<'_>) -> io::Result<()> {
+    fn walk(&self, page: &[u8], depth: u8, visit: EntryVisitor<'_>) -> io::Result<()> {
         for element_offset in elements(page) {
             if u16_at(page, 8) == Some(BRANCH) {
                 let child = child_page(page, element_offset, depth)?;
                 self.walk(&self.page(child)?, depth + 1, visit)?;
             } else {
-                let (key, value, _) = pair(page, element_offset).ok_or_else(damaged)?;
+                let (key, value, _) =
+                    pair(page, element_offset).ok_or_else(damaged_error)?;
                 visit(key, value)?;
             }
         }
@@ -183,7 +188,7 @@ impl<'a> Reader<'a> {
         let size = self.meta.page_size;
         let (mut page, offset) = (
             vec![0; size],
-            number.checked_mul(size as u64).ok_or_else(damaged)?,
+            number.checked_mul(size as u64).ok_or_else(damaged_error)?,
         );
         self.file.read_exact_at(&mut page, offset)?;
         let length = (u32_at(&page, 12).unwrap_or_default() + 1) * size;
@@ -191,7 +196,7 @@ impl<'a> Reader<'a> {
             || !matches!(u16_at(&page, 8), Some(BRANCH | LEAF))
             || length as u64 > LONGEST_PAGE
         {
-            return Err(damaged());
+            return Err(damaged_error());
         }
         page.resize(length, 0);
         self.file
@@ -201,7 +206,7 @@ impl<'a> Reader<'a> {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Kind {
+enum PageKind {
     Leaf,
     /// A branch page, whose values are page numbers.
     Branch,
@@ -209,17 +214,22 @@ enum Kind {
     Root,
 }
 
-fn encode_page(number: u64, kind: Kind, entries: &[Entry], page_size: usize) -> Vec<u8> {
+fn encode_page(
+    number: u64,
+    kind: PageKind,
+    entries: &[Entry],
+    page_size: usize,
+) -> Vec<u8> {
     let mut page = vec![0; HEADER + ELEMENT * entries.len()];
     for (at, (key, value)) in (HEADER..).step_by(ELEMENT).zip(entries) {
         let [offset, key_length, value_length] =
             [page.len() - at, key.len(), value.len()].map(|it| (it as u32).to_le_bytes());
         page.extend(key);
-        if kind == Kind::Branch {
+        if kind == PageKind::Branch {
             page[at..at + 8].copy_from_slice([offset, key_length].as_flattened());
             page[at + 8..at + ELEMENT].copy_from_slice(value);
         } else {
-            let flags = u32::from(kind == Kind::Root).to_le_bytes();
+            let flags = u32::from(kind == PageKind::Root).to_le_bytes();
             page[at..at + ELEMENT].copy_from_slice(
                 [flags, offset, key_length, value_length].as_flattened(),
             );
@@ -227,7 +237,11 @@ fn encode_page(number: u64, kind: Kind, entries: &[Entry], page_size: usize) -> 
         }
     }
     let overflow = (page.len().div_ceil(page_size) - 1) as u32;
-    let flags = if kind == Kind::Branch { BRANCH } else { LEAF };
+    let flags = if kind == PageKind::Branch {
+        BRANCH
+    } else {
+        LEAF
+    };
     page[..8].copy_from_slice(&number.to_le_bytes());
     page[8..12].copy_from_slice(
         [flags, entries.len() as u16]
@@ -249,7 +263,7 @@ fn encoded_length(entries: &[Entry]) -> usize {
 pub(crate) struct Writer {
     file: BufWriter<File>,
     page_size: usize,
-    pages: u64,
+    page_count: u64,
     /// The unwritten entries of each level of the current bucket, the leaves first.
     levels: Vec<Vec<Entry>>,
     buckets: Vec<Entry>,
@@ -266,7 +280,7 @@ impl Writer {
         Ok(Writer {
             file,
             page_size,
-            pages: 2,
+            page_count: 2,
             levels: vec![Vec::new()],
             buckets: Vec::new(),
         })
@@ -276,12 +290,12 @@ impl Writer {
     /// database contains only the buckets written by this writer.
     pub(crate) fn append(database: &Reader<'_>) -> io::Result<Self> {
         let mut file = database.file.try_clone()?;
-        let end = database.meta.length().ok_or_else(damaged)?;
+        let end = database.meta.length().ok_or_else(damaged_error)?;
         file.seek(SeekFrom::Start(end))?;
         Ok(Writer {
             file: BufWriter::new(file),
             page_size: database.meta.page_size,
-            pages: database.meta.pages,
+            page_count: database.meta.pages,
             levels: vec![Vec::new()],
             buckets: Vec::new(),
         })
@@ -317,19 +331,25 @@ impl Writer {
 
     fn flush(&mut self, level: usize, count: usize) -> io::Result<()> {
         let mut entries: Vec<Entry> = self.levels[level].drain(..count).collect();
-        let number =
-            self.write(if level == 0 { Kind::Leaf } else { Kind::Branch }, &entries)?;
+        let number = self.write(
+            if level == 0 {
+                PageKind::Leaf
+            } else {
+                PageKind::Branch
+            },
+            &entries,
+        )?;
         self.push(
             level + 1,
             (entries.swap_remove(0).0, number.to_le_bytes().to_vec()),
         )
     }
 
-    fn write(&mut self, kind: Kind, entries: &[Entry]) -> io::Result<u64> {
-        let number = self.pages;
+    fn write(&mut self, kind: PageKind, entries: &[Entry]) -> io::Result<u64> {
+        let number = self.page_count;
         let mut page = encode_page(number, kind, entries, self.page_size);
         page.resize(page.len().next_multiple_of(self.page_size), 0);
-        self.pages += (page.len() / self.page_size) as u64;
+        self.page_count += (page.len() / self.page_size) as u64;
         self.file.write_all(&page).map(|()| number)
     }
 
@@ -338,7 +358,12 @@ impl Writer {
         let mut header = vec![0; BUCKET];
         if self.levels.len() == 1 && encoded_length(&self.levels[0]) <= self.page_size / 4
         {
-            header.extend(encode_page(0, Kind::Leaf, &self.levels[0], self.page_size));
+            header.extend(encode_page(
+                0,
+                PageKind::Leaf,
+                &self.levels[0],
+                self.page_size,
+            ));
         } else {
             let mut level = 0;
             while level == 0
@@ -375,7 +400,7 @@ impl Writer {
     ) -> io::Result<File> {
         let mut buckets = std::mem::take(&mut self.buckets);
         buckets.sort();
-        let root = self.write(Kind::Root, &buckets)?;
+        let root = self.write(PageKind::Root, &buckets)?;
         let file = self.file.into_inner()?;
         for transaction in first_transaction..first_transaction + 2 {
             barrier(&file)?;
@@ -387,7 +412,7 @@ impl Writer {
                     .as_flattened(),
             );
             page.extend(
-                [root, 0, NO_FREELIST, self.pages, transaction]
+                [root, 0, NO_FREELIST, self.page_count, transaction]
                     .map(u64::to_le_bytes)
                     .as_flattened(),
             );

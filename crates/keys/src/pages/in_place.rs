@@ -9,10 +9,10 @@ use std::io;
 
 use prost::Message;
 
-use super::bulk::{Reader, Writer, damaged};
+use super::bulk::{Reader, Writer, damaged_error};
 use crate::reading::StoredKey;
 
-const KEYS: &[u8] = b"key";
+const KEY_BUCKET: &[u8] = b"key";
 
 /// The page sizes for which the in-place restore is supported and tested: those of Linux on x86-64
 /// and arm64. bbolt uses the page size of the host that creates a database.
@@ -46,7 +46,7 @@ fn open_supported(database: &File) -> io::Result<Reader<'_>> {
 /// If the file cannot be read, or the database is damaged.
 pub fn count_revisions(database: &File) -> io::Result<u64> {
     let reader = Reader::open(database)?;
-    reader.count(&keys_header(&reader)?)
+    reader.count(&key_bucket_header(&reader)?)
 }
 
 /// The mean length of the keys in a sample of the stored revisions, in bytes.
@@ -57,7 +57,7 @@ pub fn count_revisions(database: &File) -> io::Result<u64> {
 pub fn sample_key_length(database: &File) -> io::Result<u64> {
     let reader = Reader::open(database)?;
     let (mut keys, mut bytes) = (0, 0);
-    reader.sample(&keys_header(&reader)?, &mut |_, value| {
+    reader.sample(&key_bucket_header(&reader)?, &mut |_, value| {
         // Skip a record that cannot be decoded. etcdutl reports it.
         if let Ok(stored) = StoredKey::decode(value) {
             keys += 1;
@@ -68,9 +68,11 @@ pub fn sample_key_length(database: &File) -> io::Result<u64> {
     Ok(bytes / keys.max(1))
 }
 
-fn keys_header(database: &Reader<'_>) -> io::Result<Vec<u8>> {
+fn key_bucket_header(database: &Reader<'_>) -> io::Result<Vec<u8>> {
     let mut buckets = database.buckets()?.into_iter();
-    let (_, header) = buckets.find(|(name, _)| name == KEYS).ok_or_else(damaged)?;
+    let (_, header) = buckets
+        .find(|(name, _)| name == KEY_BUCKET)
+        .ok_or_else(damaged_error)?;
     Ok(header)
 }
 
@@ -83,7 +85,7 @@ fn keys_header(database: &Reader<'_>) -> io::Result<Vec<u8>> {
 pub fn write_skeleton(database: &File, skeleton: File) -> io::Result<()> {
     let (reader, mut writer) = (open_supported(database)?, Writer::new(skeleton)?);
     for (name, header) in reader.buckets()? {
-        if name != KEYS {
+        if name != KEY_BUCKET {
             reader.scan(&header, &mut |key, value| writer.put(key, value))?;
         } else if let Some((key, value)) = reader.right_edge(&header)?[0].last() {
             writer.put(key, value)?;
@@ -104,11 +106,11 @@ pub fn write_skeleton(database: &File, skeleton: File) -> io::Result<()> {
 /// The same as for [`write_skeleton`].
 pub fn merge_skeleton(database: &File, skeleton: &File) -> io::Result<()> {
     let (original, skeleton) = (open_supported(database)?, Reader::open(skeleton)?);
-    let keys = keys_header(&original)?;
+    let keys = key_bucket_header(&original)?;
     let mut writer = Writer::append(&original)?;
     for (name, header) in skeleton.buckets()? {
         let mut newest_key = Vec::new();
-        if name == KEYS {
+        if name == KEY_BUCKET {
             let edge = original.right_edge(&keys)?;
             newest_key.extend(edge[0].last().into_iter().flat_map(|(key, _)| key));
             writer.resume_bucket(edge);
@@ -144,7 +146,7 @@ mod tests {
         for revision in revisions {
             writer.put(&revision.to_be_bytes(), &[7; 300]).unwrap();
         }
-        writer.end_bucket(KEYS).unwrap();
+        writer.end_bucket(KEY_BUCKET).unwrap();
         writer.put(member, b"url").unwrap();
         writer.end_bucket(b"members").unwrap();
         writer.finish().unwrap()

@@ -117,7 +117,7 @@ impl Security {
     }
 
     pub(super) fn master_flags(&self, ip: Ipv4Addr) -> Vec<String> {
-        let mut flags = self.flags(
+        let mut flags = self.common_flags(
             ip,
             &[("acls", "master-acls"), ("credentials", "credentials")],
         );
@@ -132,7 +132,7 @@ impl Security {
     }
 
     pub(super) fn agent_flags(&self, ip: Ipv4Addr) -> Vec<String> {
-        let mut flags = self.flags(
+        let mut flags = self.common_flags(
             ip,
             &[("acls", "agent-acls"), ("http_credentials", "credentials")],
         );
@@ -152,7 +152,7 @@ impl Security {
 
     /// Returns the flags that masters and agents share. `files` pairs a flag with the name of its
     /// security file.
-    fn flags(&self, ip: Ipv4Addr, files: &[(&str, &str)]) -> Vec<String> {
+    fn common_flags(&self, ip: Ipv4Addr, files: &[(&str, &str)]) -> Vec<String> {
         let files = files
             .iter()
             .map(|(flag, name)| format!("--{flag}={}", self.file(name).display()));

@@ -41,7 +41,7 @@ pub(super) fn router(layout: Arc<Layout>) -> Router {
         .with_state(layout)
 }
 
-fn resolve(layout: &Layout, path: &Path) -> Result<PathBuf, StatusCode> {
+fn resolve_sandbox_path(layout: &Layout, path: &Path) -> Result<PathBuf, StatusCode> {
     // A sandbox is `services/NAME/runs/PORT`.
     let is_sandbox = |directory: &&Path| {
         let below = directory
@@ -70,7 +70,7 @@ async fn browse(
     Query(query): Query<FileQuery>,
 ) -> Result<Json<Vec<Value>>, StatusCode> {
     let mut entries = Vec::new();
-    for entry in fs::read_dir(resolve(&layout, &query.path)?)
+    for entry in fs::read_dir(resolve_sandbox_path(&layout, &query.path)?)
         .into_iter()
         .flatten()
         .flatten()
@@ -95,7 +95,7 @@ async fn download(
     State(layout): State<Arc<Layout>>,
     Query(query): Query<FileQuery>,
 ) -> Result<impl IntoResponse, StatusCode> {
-    let file = tokio::fs::File::open(resolve(&layout, &query.path)?).await;
+    let file = tokio::fs::File::open(resolve_sandbox_path(&layout, &query.path)?).await;
     let file = file.map_err(|_| StatusCode::NOT_FOUND)?;
     let metadata = file.metadata().await.map_err(|_| StatusCode::NOT_FOUND)?;
     if metadata.is_dir() {

@@ -267,7 +267,7 @@ async fn search(call: &Call<'_>) -> Answer {
         }
         found.push(json!({
             "name": package.name(), "currentVersion": package.version(),
-            "versions": versions::all(&packages, package),
+            "versions": versions::list_versions(&packages, package),
             "description": package.0["description"], "tags": package.0["tags"],
             "framework": package.0["framework"], "selected": false,
         }));
@@ -303,7 +303,7 @@ fn rewrite(value: &mut Value, through: &dyn Fn(&str) -> String) {
 async fn list_versions(call: &Call<'_>) -> Answer {
     let (package, _) = find(call, call.needed("packageName")?).await?;
     let packages = packages(call.gateway).await?;
-    Ok(json!({"results": versions::all(&packages, &package)}))
+    Ok(json!({"results": versions::list_versions(&packages, &package)}))
 }
 
 async fn render_app(call: &Call<'_>) -> Answer {

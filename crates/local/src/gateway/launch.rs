@@ -23,7 +23,7 @@ use crate::programs::HelperProgram;
 const DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running scheduler process. It is killed when the gateway exits.
-pub(super) struct Launched {
+pub(super) struct SchedulerProcess {
     pub(super) process: Child,
     pub(super) sandbox: PathBuf,
     _cgroup: Option<SchedulerCgroup>,
@@ -37,7 +37,10 @@ struct User {
 }
 
 /// Starts the app's command, with its API at `service.port`.
-pub(super) async fn launch(services: &Services, service: &Service) -> Result<Launched> {
+pub(super) async fn launch(
+    services: &Services,
+    service: &Service,
+) -> Result<SchedulerProcess> {
     let layout = &services.layout;
     let mut sandbox = layout.service_directory(service.id());
     if services.strict.is_some() {
@@ -76,7 +79,7 @@ pub(super) async fn launch(services: &Services, service: &Service) -> Result<Lau
         .stderr(log)
         .spawn()
         .context("cannot start the scheduler")?;
-    Ok(Launched {
+    Ok(SchedulerProcess {
         process,
         sandbox,
         _cgroup: cgroup,
@@ -124,7 +127,10 @@ fn environment(
     let mut variables = BTreeMap::new();
     for (name, value) in service.app["env"].as_object().into_iter().flatten() {
         if let Value::String(value) = value {
-            variables.insert(name.clone(), resolve_master(services, name, value));
+            variables.insert(
+                name.clone(),
+                rewrite_for_local_cluster(services, name, value),
+            );
         }
     }
     let host = services.layout.api_address().ip().to_string();
@@ -156,7 +162,7 @@ fn environment(
 /// and keeps the state in the sandbox unless the options name a ZooKeeper on this machine. Any
 /// other ZooKeeper could hold the state of the production service whose options are being tried
 /// out.
-fn resolve_master(services: &Services, variable: &str, value: &str) -> String {
+fn rewrite_for_local_cluster(services: &Services, variable: &str, value: &str) -> String {
     let layout = &services.layout;
     let has_default_master_host = value.contains("://master.mesos");
     let needs_local_address = has_default_master_host || services.strict.is_none();

@@ -34,7 +34,7 @@ pub(super) fn cgroup(
 
 /// Completes with an error once the sandbox exceeds the app's `disk` limit. Never completes if no
 /// limit is enforced.
-pub(super) async fn disk_exceeded(
+pub(super) async fn watch_disk_limit(
     layout: &Layout,
     service: &Service,
     sandbox: &Path,

@@ -20,7 +20,7 @@ pub(super) struct UpdateQuery {
 }
 
 /// Handles all requests to `/marathon/v2/...`.
-pub(super) async fn answer(
+pub(super) async fn handle_request(
     State(gateway): State<Gateway>,
     method: Method,
     Path(path): Path<String>,
@@ -37,13 +37,13 @@ pub(super) async fn answer(
         (Method::GET, "apps") => {
             let apps: Vec<Value> = all_services
                 .iter()
-                .map(|service| app(services, service))
+                .map(|service| app_json(services, service))
                 .collect();
             json!({"apps": apps})
         }
         (Method::GET, "deployments") => all_services
             .iter()
-            .filter_map(|service| deployment(services, service))
+            .filter_map(|service| deployment_json(services, service))
             .collect(),
         // The launch queue is always empty, because no app waits for offers here.
         (Method::GET, "queue") => json!({"queue": []}),
@@ -69,7 +69,7 @@ async fn handle_app_request(
     };
     match (method, restart_path) {
         (&Method::GET, None) => {
-            return Json(json!({"app": app(services, &service)})).into_response();
+            return Json(json!({"app": app_json(services, &service)})).into_response();
         }
         (&Method::PUT, None) => return update(gateway, &service, force, body).await,
         (&Method::DELETE, None) => services.forget(&service),
@@ -104,13 +104,13 @@ async fn update(
     Json(body).into_response()
 }
 
-fn deployment(services: &Services, service: &Service) -> Option<Value> {
+fn deployment_json(services: &Services, service: &Service) -> Option<Value> {
     let is_deploying = services.instance(service).is_deploying;
     is_deploying
         .then(|| json!({"id": service.deployment_id(), "affectedApps": [service.id()]}))
 }
 
-fn app(services: &Services, service: &Service) -> Value {
+fn app_json(services: &Services, service: &Service) -> Value {
     let instance = services.instance(service);
     let tasks: Vec<Value> = instance
         .task
@@ -139,7 +139,7 @@ fn app(services: &Services, service: &Service) -> Value {
     app["tasksRunning"] = json!(instance.running_task().iter().count());
     app["tasksHealthy"] = json!(u8::from(instance.is_healthy()));
     app["tasks"] = json!(tasks);
-    app["deployments"] = deployment(services, service).into_iter().collect();
+    app["deployments"] = deployment_json(services, service).into_iter().collect();
     if let Some(failure) = instance.last_failure {
         app["lastTaskFailure"] = json!({
             "appId": service.id(), "taskId": failure.task_id,

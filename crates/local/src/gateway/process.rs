@@ -132,7 +132,7 @@ async fn run_task(
     set_state(TaskState::Running);
     let end = tokio::select! {
         status = task.process.wait() => return Ok(TaskEnd::Exited(status?)),
-        error = limits::disk_exceeded(&services.layout, service, &task.sandbox) => {
+        error = limits::watch_disk_limit(&services.layout, service, &task.sandbox) => {
             let _ = task.process.kill().await;
             return Err(error);
         }

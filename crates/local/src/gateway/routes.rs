@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use super::Gateway;
 use super::services::{Service, Services};
-use super::strict::ROUTE_AGE;
+use super::strict::ROUTE_REFRESH_DELAY;
 
 /// The URL of each service's API, by the service's name.
 #[derive(Clone, Debug, Default)]
@@ -58,15 +58,15 @@ impl Routes {
 /// Refreshes the cached routes of a gateway in strict mode, in an endless loop.
 pub(super) async fn refresh(gateway: Gateway) {
     loop {
-        let routes = collect(&gateway).await;
-        tokio::time::sleep(ROUTE_AGE).await;
+        let routes = build_routes(&gateway).await;
+        tokio::time::sleep(ROUTE_REFRESH_DELAY).await;
         gateway.cached_routes.send_replace(routes);
     }
 }
 
 /// Builds the routes from Mesos frameworks and Marathon apps. An app's running task takes
 /// precedence over a framework's `webui_url`. If two apps have the same name, the later one wins.
-async fn collect(gateway: &Gateway) -> Routes {
+async fn build_routes(gateway: &Gateway) -> Routes {
     let mut routes = Routes::default();
     let summary = gateway
         .ask(gateway.master_url("master/state-summary"))

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::process;
-use super::strict::Strict;
+use super::strict::StrictSettings;
 use crate::error::OrCannot;
 use crate::layout::Layout;
 
@@ -177,7 +177,7 @@ impl Service {
 pub(super) struct Services {
     pub(super) layout: Arc<Layout>,
     pub(super) client: reqwest::Client,
-    pub(super) strict: Option<Strict>,
+    pub(super) strict: Option<StrictSettings>,
     kept: Mutex<Kept>,
     running: Mutex<BTreeMap<String, Supervised>>,
     /// By the ID of the app.
@@ -220,7 +220,7 @@ impl Services {
             });
         }
         let services = Arc::new(Services {
-            strict: Strict::read(&layout)?,
+            strict: StrictSettings::read(&layout)?,
             layout,
             client,
             kept: Mutex::new(kept),

@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use super::problem::Problem;
 
 /// Packages, each with the address of its repository.
-type Offered = [(Package, String)];
+type AvailablePackages = [(Package, String)];
 
 /// Each version of a package, with its `releaseVersion`.
-pub(super) fn all(available: &Offered, package: &Package) -> Value {
+pub(super) fn list_versions(available: &AvailablePackages, package: &Package) -> Value {
     let same = available
         .iter()
         .filter(|(it, _)| it.name() == package.name());
@@ -20,7 +20,7 @@ pub(super) fn all(available: &Offered, package: &Package) -> Value {
 
 /// Returns the versions to which a service of this package may be upgraded or downgraded, in
 /// Cosmos' JSON format.
-pub(super) fn update_paths(available: &Offered, package: &Package) -> Value {
+pub(super) fn update_paths(available: &AvailablePackages, package: &Package) -> Value {
     let versions = |has_path: fn(&Package, &Package) -> bool| -> Vec<&str> {
         let reachable = available.iter().filter(|(it, _)| has_path(package, it));
         reachable.map(|(it, _)| it.version()).collect()

@@ -240,7 +240,7 @@ impl Agent {
     /// Kills the executors, and what they started, that an ended agent left behind.
     pub fn reap(&self) -> Result<usize> {
         let killed = reaper::reap(&self.work_dir())?;
-        self.config.isolation.clear(self.config.address);
+        self.config.isolation.clean_up(self.config.address);
         Ok(killed)
     }
 }

@@ -89,7 +89,7 @@ impl Isolation {
     /// Creates the agent's network namespace and CNI configuration, if its address belongs to a
     /// host network.
     pub(super) fn prepare(self, agent: SocketAddrV4, directory: &Path) -> Result<()> {
-        let Some(network) = HostNetwork::of(*agent.ip()) else {
+        let Some(network) = HostNetwork::containing(*agent.ip()) else {
             return Ok(());
         };
         network.add_host(*agent.ip(), directory)?;
@@ -103,12 +103,12 @@ impl Isolation {
 
     /// Returns the command prefix that runs the agent in its network namespace, if it has one.
     pub(super) fn enter(self, agent: SocketAddrV4) -> Vec<OsString> {
-        let network = HostNetwork::of(*agent.ip());
+        let network = HostNetwork::containing(*agent.ip());
         network.map_or_else(Vec::new, |network| network.enter(*agent.ip()))
     }
 
     /// Removes the cgroups of an agent. The agent and its containers must have exited.
-    pub(crate) fn clear(self, agent: SocketAddrV4) {
+    pub(crate) fn clean_up(self, agent: SocketAddrV4) {
         if self == Isolation::Linux {
             remove_cgroups(agent);
         }

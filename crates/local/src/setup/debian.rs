@@ -13,18 +13,22 @@ use crate::commands::run;
 use crate::error::OrCannot;
 
 const RELEASE: &str = "bookworm";
-const TOOL: &str = "debootstrap";
+const DEBOOTSTRAP: &str = "debootstrap";
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(1200);
 const COPY_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Creates a minimal Debian root file system in `directory`, which must not exist yet. The first
 /// call blocks while it downloads about 60 MB.
-pub fn root(cache: &Path, directory: &Path, progress: &dyn Fn(&str)) -> Result<()> {
-    root_of(RELEASE, &[], cache, directory, progress)
+pub fn create_root_fs(
+    cache: &Path,
+    directory: &Path,
+    progress: &dyn Fn(&str),
+) -> Result<()> {
+    create_custom_root_fs(RELEASE, &[], cache, directory, progress)
 }
 
-/// Like [`root`], but for any Debian release and with additional packages.
-pub fn root_of(
+/// Like [`create_root_fs`], but for any Debian release and with additional packages.
+pub fn create_custom_root_fs(
     release: &str,
     packages: &[&str],
     cache: &Path,
@@ -36,10 +40,10 @@ pub fn root_of(
     let lock = cache.join("debian.lock");
     let is_cached = || cached.is_dir();
     make_once(&lock, "downloads a Debian", progress, is_cached, || {
-        machine::ensure_programs(&[(TOOL, TOOL)], cache, progress)?;
+        machine::ensure_programs(&[(DEBOOTSTRAP, DEBOOTSTRAP)], cache, progress)?;
         progress("downloading a Debian to test packages in");
         let unfinished = fresh_directory(&cache.join("debian-unfinished"))?;
-        let mut debootstrap = Command::new(TOOL);
+        let mut debootstrap = Command::new(DEBOOTSTRAP);
         debootstrap.args(
             (!packages.is_empty()).then(|| format!("--include={}", packages.join(","))),
         );

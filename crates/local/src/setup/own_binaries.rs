@@ -13,7 +13,7 @@ use crate::cache::make_once;
 const BINARIES: [&str; 3] = ["etcd-scheduler", "etcd-executor", "dcos-etcd"];
 
 /// The root of the workspace from which `etcd-local` was built.
-const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+const WORKSPACE_ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
 /// The output directory below Cargo's target directory, given the workspace's Cargo settings.
 const OUTPUT_DIRECTORY: &str = "x86_64-unknown-linux-gnu/debug";
@@ -28,7 +28,7 @@ pub(crate) fn ensure(
     if has_all_binaries(install_dir) {
         return Ok(install_dir.to_owned());
     }
-    let source = Path::new(SOURCE);
+    let source = Path::new(WORKSPACE_ROOT);
     ensure!(
         source.join("Cargo.lock").is_file(),
         "the source of etcd-local is gone, and the scheduler is built from it. Install etcd-local \

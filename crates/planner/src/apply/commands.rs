@@ -47,7 +47,7 @@ impl Model {
                 replacement::destination::request(self, pod, &host, force, now)
             }
             Command::CancelReplace { pod } => replacement::cancel(&mut self.state, pod),
-            Command::AgentGone { host } => agents::note_gone(&mut self.state, &host),
+            Command::AgentGone { host } => agents::mark_host_gone(&mut self.state, &host),
             Command::DrainAgent { host } => agents::drain(self, &host, &by, now),
             Command::PausePod { pod } => {
                 self.change_slot(pod, |slot| slot.pause(Initiator::Operator(by), now))
@@ -81,7 +81,7 @@ impl Model {
                 fenced,
             } => {
                 let request = RestoreRequest {
-                    deletes_old,
+                    deletes_old_data: deletes_old,
                     without_saving,
                     ..self.restore_request(by, &fenced, now)
                 };
@@ -147,6 +147,6 @@ impl Model {
         for call in [Call::Snapshot, Call::Downgrade, Call::SwitchAuthentication] {
             self.retries.calls.remove(&call);
         }
-        self.observed.authentication.refused = None;
+        self.observed.authentication.last_refusal = None;
     }
 }

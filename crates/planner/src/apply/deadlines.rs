@@ -18,7 +18,7 @@ use crate::waiting::WaitingReason;
 /// A wait is forgotten once its reason has not been seen for this long. A shorter absence is only
 /// the time between two attempts. Planner passes are at most 5 s apart, so a longer gap between
 /// passes means that the scheduler itself was suspended.
-const MAX_GAP: Duration = Duration::from_secs(10);
+const WAIT_EXPIRY: Duration = Duration::from_secs(10);
 /// The lag, in Raft entries, above which a member counts as catching up. Members are probed at
 /// different times, so a smaller lag is only noise.
 const CATCHING_UP_LAG: u64 = 100;
@@ -89,16 +89,16 @@ pub(super) fn record_pass(
 
     let now = model.clock;
     let mut waits = std::mem::take(&mut model.waits);
-    waits.retain(|_, wait| now.since(wait.seen_at) <= MAX_GAP);
+    waits.retain(|_, wait| now.since(wait.seen_at) <= WAIT_EXPIRY);
     for wait in waits.values_mut() {
-        if let Some(code) = wait.running.take() {
+        if let Some(code) = wait.running_reason.take() {
             *wait.elapsed.entry(code).or_default() += now.since(wait.seen_at);
         }
         wait.overdue
-            .take_if(|overdue| now.since(overdue.seen_at) > MAX_GAP);
+            .take_if(|overdue| now.since(overdue.seen_at) > WAIT_EXPIRY);
     }
     for (subject, reason) in &reasons {
-        let progress = progress(model, subject);
+        let progress = progress_mark(model, subject);
         let wait = waits.entry(subject.clone()).or_default();
         if wait.progress != progress {
             *wait = Wait {
@@ -112,7 +112,7 @@ pub(super) fn record_pass(
             .iter()
             .any(|(other, cause)| blocks(other, cause.condition_code(), code))
         {
-            wait.running = Some(code);
+            wait.running_reason = Some(code);
             check_deadline(model, wait, reason);
         }
     }
@@ -158,12 +158,12 @@ fn database_bytes(model: &Model) -> u64 {
 
 /// Returns the counters that show whether work advances. A change of any of them restarts the
 /// wait's timer.
-fn progress(model: &Model, subject: &Subject) -> ProgressMark {
+fn progress_mark(model: &Model, subject: &Subject) -> ProgressMark {
     let reports = model
         .observed
         .slots
         .values()
-        .filter_map(|seen| seen.volume.as_ref());
+        .filter_map(|seen| seen.volume_report.as_ref());
     let jobs = reports.flat_map(|(_, report)| report.stage.iter().chain(&report.export));
     let percentages = jobs.filter_map(|job| match job.state {
         JobState::Transferring { percent } => Some(u64::from(percent)),
@@ -176,8 +176,8 @@ fn progress(model: &Model, subject: &Subject) -> ProgressMark {
     };
     if let Subject::Pod(pod) = subject {
         let pod = pod.0;
-        mark.served_in = model.history(pod).served_in;
-        mark.copied = match model.readings(pod) {
+        mark.served_in = model.history(pod).last_served_generation;
+        mark.catch_up_progress = match model.readings(pod) {
             // An available member applies entries all the time, which is no progress for any wait.
             _ if model.history(pod).unavailable_since().is_none() => 0,
             Some(answer) if member_status::lag(model, pod) > Some(CATCHING_UP_LAG) => {

@@ -57,17 +57,19 @@ impl Model {
                 adoption::retain_unknown_volumes(self, found)
             }
             Observation::SnapshotPrecedes(version) => {
-                self.inventory.snapshot_precedes = Some(version)
+                self.inventory.snapshot_target_version = Some(version)
             }
             Observation::VolumeBackups(checks) => {
-                spare_copy::follow_deletions(self, &checks);
+                spare_copy::apply_backup_deletions(self, &checks);
                 self.inventory.known_backups.record_checks(checks);
             }
             Observation::BackupProof(proof) => {
-                spare_copy::follow_deletions(self, proof.checks());
+                spare_copy::apply_backup_deletions(self, proof.checks());
                 self.inventory.known_backups.record_proof(proof);
             }
-            Observation::Tasks(list) => self.inventory.labels.record(list, began),
+            Observation::Tasks(list) => {
+                self.inventory.task_list.store_result(list, began)
+            }
             Observation::RecoveredAgents(agents) => {
                 self.observed.recovered_agents = Some((began, agents))
             }
@@ -114,10 +116,12 @@ impl Model {
         if let Ok(answer) = &probe.answer {
             reached::note_answer(self, pod, answer, self.clock);
             self.state.set_volume_fault(pod, None);
-            self.change_slot(pod, |slot| slot.note(|it| it.host_gone = false));
+            self.change_slot(pod, |slot| {
+                slot.update_reservation_flags(|it| it.host_gone = false)
+            });
         }
         history::record_probe(self, pod, probe);
-        self.forget_leader_moves();
+        self.expire_leader_transfer_requests();
     }
 
     /// Forgets the request to transfer leadership away from a member once another member leads, so
@@ -125,7 +129,7 @@ impl Model {
     ///
     /// For a member that is not being stopped, the request also expires in time for the next
     /// attempt to defragment it.
-    fn forget_leader_moves(&mut self) {
+    fn expire_leader_transfer_requests(&mut self) {
         for (pod, requested_at) in
             self.seen_by_slot(|seen| seen.leader_transfer_requested_at)
         {

@@ -18,11 +18,11 @@ use crate::model::state::{Placement, PlacementStage, ResizeStage, Slot};
 
 /// If a call is not repeated within this time after its backoff ends, it is no longer needed and
 /// its attempts are forgotten.
-const EXPIRES_AFTER: Duration = Duration::from_secs(10);
+const ATTEMPT_RETENTION: Duration = Duration::from_secs(10);
 /// How long the attempts of a Mesos offer operation are remembered after its backoff ends. This is
 /// longer than for other calls, because a retry has to wait for an offer from an agent that the
 /// scheduler is not avoiding.
-const OPERATION_EXPIRES_AFTER: Duration = Duration::from_secs(600);
+const OPERATION_ATTEMPT_RETENTION: Duration = Duration::from_secs(600);
 
 /// Returns the call whose attempts this effect counts towards, or `None` if it has no backoff here.
 fn call_of(effect: &Effect) -> Option<Call> {
@@ -40,7 +40,7 @@ fn call_of(effect: &Effect) -> Option<Call> {
         | Effect::Promote { .. }
         | Effect::RemoveMember { .. }
         | Effect::ChangePeerUrl { .. } => Call::ChangeMembership,
-        Effect::Disarm { .. } => Call::Disarm,
+        Effect::Disarm { .. } => Call::DisarmAlarm,
         Effect::TakeSnapshot { .. } => Call::Snapshot,
         Effect::EnableDowngrade { .. } | Effect::CancelDowngrade => Call::Downgrade,
         Effect::SwitchAuthentication { .. } => Call::SwitchAuthentication,
@@ -89,7 +89,9 @@ fn main_operation(operations: &[OfferOperation]) -> Option<(OperationKind, &Plac
 
 /// Returns the ID under which Mesos reports an operation's status, and the name of the ACL that the
 /// operation needs. Returns `None` for a launch, which is answered with a task status.
-fn feedback(operation: &OfferOperation) -> Option<(OperationId, &'static str)> {
+fn operation_id_and_acl(
+    operation: &OfferOperation,
+) -> Option<(OperationId, &'static str)> {
     Some(match operation {
         OfferOperation::Reserve(placement) => {
             (placement.reserve_operation(), "reserve_resources")
@@ -115,7 +117,11 @@ pub(super) fn record_issued(model: &mut Model, effect: &Effect) {
             let Some(main) = main_operation(operations) else {
                 return;
             };
-            (pod, main, operations.iter().filter_map(feedback).collect())
+            (
+                pod,
+                main,
+                operations.iter().filter_map(operation_id_and_acl).collect(),
+            )
         }
         Effect::Release {
             pod,
@@ -194,7 +200,8 @@ pub(super) fn record_feedback(model: &mut Model, status: &OperationStatus) {
                 !attempts.operations.is_empty()
             }
             OperationVerdict::Failed => {
-                attempts.refuse(&status.words, Some(attempts.operations[position].1));
+                attempts
+                    .record_refusal(&status.words, Some(attempts.operations[position].1));
                 true
             }
         }
@@ -214,7 +221,7 @@ pub(super) fn record_outcome(model: &mut Model, effect: &Effect, outcome: &Outco
         (Call::Operation(..), Outcome::Failed { why }) => {
             retries
                 .entry(call)
-                .and_modify(|attempts| attempts.refuse(why, None));
+                .and_modify(|attempts| attempts.record_refusal(why, None));
         }
         (_, Outcome::Done) => drop(retries.remove(&call)),
         (_, Outcome::Failed { why }) => {
@@ -222,7 +229,7 @@ pub(super) fn record_outcome(model: &mut Model, effect: &Effect, outcome: &Outco
             attempts.count += u32::from(!is_expected);
             attempts.last_at = model.clock;
             attempts.purpose = effect.to_string();
-            attempts.refuse(why, None);
+            attempts.record_refusal(why, None);
         }
     }
 }
@@ -245,7 +252,10 @@ pub(super) fn forget_finished(model: &mut Model) {
                 let is_pending = is_unfinished(model, pod, kind, attempts);
                 // The resources have grown and the member restarts next. Earlier failures must not
                 // delay that launch.
-                if !is_pending && kind == OperationKind::Grow && has_grown(model, pod) {
+                if !is_pending
+                    && kind == OperationKind::Grow
+                    && has_reserved_for_resize(model, pod)
+                {
                     retries.streaks.remove(&pod);
                 }
                 // The reservation failed, but is not repeated because the pod moves on to another
@@ -260,10 +270,10 @@ pub(super) fn forget_finished(model: &mut Model) {
                         .entry(pod)
                         .or_insert(FailureStreak { since, last_at });
                 }
-                unused_for < OPERATION_EXPIRES_AFTER && is_pending
+                unused_for < OPERATION_ATTEMPT_RETENTION && is_pending
             }
             _ => {
-                unused_for < EXPIRES_AFTER
+                unused_for < ATTEMPT_RETENTION
                     || model.is_in_flight(|effect| call_of(effect) == Some(*call))
             }
         }
@@ -272,7 +282,7 @@ pub(super) fn forget_finished(model: &mut Model) {
         let launch = model.running(*pod);
         let has_launched = launch.is_some_and(|launch| launch.issued >= streak.last_at)
             && model.task(*pod).is_some();
-        !has_launched && model.clock.since(streak.last_at) < OPERATION_EXPIRES_AFTER
+        !has_launched && model.clock.since(streak.last_at) < OPERATION_ATTEMPT_RETENTION
     });
     model.retries = retries;
 }
@@ -287,7 +297,7 @@ fn is_reserved(model: &Model, attempts: &Attempts) -> bool {
     held.any(|id| attempts.reservations.contains(id))
 }
 
-fn has_grown(model: &Model, pod: SlotName) -> bool {
+fn has_reserved_for_resize(model: &Model, pod: SlotName) -> bool {
     let slot = model.state.slots().get(pod);
     let resize = slot.and_then(|slot| slot.placement()?.resize.as_ref());
     resize.is_some_and(|resize| {

@@ -7,7 +7,7 @@ use super::Model;
 use crate::changes::agents;
 use crate::changes::volumes::readers;
 use crate::health::history;
-use crate::members::ended_launches::STEADY_AFTER;
+use crate::members::ended_launches::FAILURE_RESET_PERIOD;
 use crate::members::reached;
 use crate::model::address;
 use crate::model::event::{TaskStatus, TaskVerdict};
@@ -48,7 +48,7 @@ impl From<&AgentFacts> for Host {
         Host {
             id: agent.id.clone(),
             name: agent.hostname.clone(),
-            address: address::of_member(
+            address: address::member_host(
                 address.unwrap_or(&agent.address),
                 &agent.attributes,
             ),
@@ -79,7 +79,7 @@ impl Host {
 impl Model {
     pub(super) fn apply_status(&mut self, status: TaskStatus, now: Timestamp) {
         if matches!(status.verdict, TaskVerdict::Over(_)) {
-            self.inventory.labels.record_end(&status.task_id);
+            self.inventory.task_list.remove_ended_task(&status.task_id);
         }
         if readers::record_status(self, &status) {
             return;
@@ -195,7 +195,7 @@ impl Model {
     pub(super) fn give_up_fenced(&mut self, now: Timestamp) {
         let (mut lost, mut left) = (Vec::new(), Vec::new());
         for (index, slot) in self.state.slots().iter() {
-            let is_gone = agents::is_given_up(self, index);
+            let is_gone = agents::can_abandon_member(self, index);
             match slot.running() {
                 Some(launch) if is_gone && self.is_unreachable(index) => {
                     lost.push(TaskStatus {
@@ -274,7 +274,7 @@ impl Model {
             (TaskVerdict::Alive(state), agent_id) if !state.is_out_of_reach() => {
                 let strays = &mut self.observed.stray_tasks;
                 if !strays.contains_key(&status.task_id) {
-                    self.inventory.labels.mark_outdated(self.clock);
+                    self.inventory.task_list.mark_outdated(self.clock);
                 }
                 strays.extend(agent_id.map(|agent_id| (status.task_id, agent_id)));
             }
@@ -323,7 +323,7 @@ impl Model {
             Phase::EtcdStarted | Phase::Answering { .. } | Phase::Crashed { .. },
         ) = phase
         {
-            slot.note_started();
+            slot.record_started();
         }
         // Only etcd itself finds some damage.
         let is_damaged = self.state.volume_fault(index) == Some(VolumeFault::Damaged);
@@ -351,9 +351,12 @@ impl Model {
         // The next launch is told how far the member has come.
         reached::write_down(self, now);
         self.update_seen(index, |seen| {
-            (seen.task, seen.leader_transfer_requested_at, seen.drained) =
-                (None, None, None);
-            (seen.disk_space_report, seen.health) = (None, None);
+            (
+                seen.task,
+                seen.leader_transfer_requested_at,
+                seen.drain_requested_at,
+            ) = (None, None, None);
+            (seen.disk_space_report, seen.health_report) = (None, None);
         });
         // Offers from before say nothing about a place that was in use.
         let unseen = VolumeSeen {
@@ -387,10 +390,12 @@ impl Model {
                 _ => None,
             });
         let fault = status.report.as_ref().and_then(|report| report.fault);
-        if let Some(fault) = refusal.and_then(|refusal| VolumeFault::of(refusal, fault)) {
+        if let Some(fault) =
+            refusal.and_then(|refusal| VolumeFault::from_refusal(refusal, fault))
+        {
             self.state.set_volume_fault(index, Some(fault));
         }
-        let is_adopted = self.state.adopted().is_some();
+        let is_adopted = self.state.adopted_at().is_some();
         let Some(slot) = self.state.slots_mut().get_mut(index) else {
             return;
         };
@@ -400,12 +405,12 @@ impl Model {
         // gone can come before that status.
         let is_masters_word = matches!(end, TaskEnd::Gone | TaskEnd::GoneByOperator);
         if is_masters_word && slot.launch().is_some_and(|launch| launch.seen) {
-            slot.note_started();
+            slot.record_started();
         }
         // An adopted learner has started, although its volume is not noted as used.
-        let place_was_used = slot.notes().was_used
+        let place_was_used = slot.reservation_flags().was_used
             || slot.membership().enrolled().is_some_and(|it| it.started);
-        let was_never_seen = is_adopted && slot.reached().is_none();
+        let was_never_seen = is_adopted && slot.wal_high_water_mark().is_none();
         let Some(launch) = slot.launch() else {
             return;
         };
@@ -422,13 +427,13 @@ impl Model {
             why: status.words.clone(),
         });
         if let Some(Refusal::DataBehind { reached, .. }) = refusal {
-            slot.raise_reached(*reached, now);
+            slot.raise_wal_high_water_mark(*reached, now);
         }
         match kind {
             EndKind::Asked => slot.clear_failures(),
             // If Mesos drops a launch at once, the next one needs a back-off. A launch
             // that had run for some time needs none.
-            EndKind::Gone if now.since(issued) >= STEADY_AFTER => {}
+            EndKind::Gone if now.since(issued) >= FAILURE_RESET_PERIOD => {}
             // The scheduler before this one ended between storing the launch and sending it.
             EndKind::Gone
                 if !was_seen && self.started.is_some_and(|started| issued < started) => {}

@@ -7,7 +7,7 @@
 
 mod deletion;
 
-pub use deletion::{HostNeeded, validate_host_deletion};
+pub use deletion::{HostDeletionBlocker, validate_host_deletion};
 use etcd_launch::SlotName;
 
 use crate::changes::replacement::ReplaceRefusal;
@@ -16,8 +16,8 @@ use crate::health::{assess, quorum};
 use crate::model::Model;
 use crate::model::offer::Hostname;
 use crate::model::state::{
-    Initiator, Lifecycle, NewPlace, PersistedState, Placement, PlacementStage,
-    ReplaceCause, ReplaceOptions, Slot, Volume,
+    Initiator, Lifecycle, PersistedState, Placement, PlacementStage, ReplaceCause,
+    ReplaceLocation, ReplaceOptions, Slot, Volume,
 };
 use crate::model::time::Timestamp;
 use crate::waiting::Cause;
@@ -27,18 +27,18 @@ use crate::waiting::Cause;
 pub enum AgentRefusal {
     /// No pod is on the agent. The name may be mistyped.
     #[error("no pod is on agent {0}. See `agent list`")]
-    NothingThere(Hostname),
+    NoPodOnAgent(Hostname),
     /// A member on the host still responds, so the host is not gone.
     #[error(
         "{0} still answers there, so the host is not gone. To empty it, use `agent drain`"
     )]
-    Answers(SlotName),
+    MemberStillResponds(SlotName),
     /// Another membership change has to finish first. Otherwise, automation that deletes each host
     /// after draining it could delete the data too.
     #[error(
         "{0}. Hosts are drained one at a time; `agent drain --wait` waits for its turn"
     )]
-    NotItsTurn(Cause),
+    OtherChangeInProgress(Cause),
     /// A member can neither move nor stop.
     #[error("{pod} has to stay: {why}")]
     Stays { pod: SlotName, why: String },
@@ -54,7 +54,7 @@ pub enum DrainOutcome {
 }
 
 /// Whether a placement is on `host`, which may be the agent's host name or its address.
-fn is_on(placement: &Placement, host: &Hostname) -> bool {
+fn is_on_host(placement: &Placement, host: &Hostname) -> bool {
     placement.hostname == *host || placement.address == host.0
 }
 
@@ -62,7 +62,7 @@ fn is_on(placement: &Placement, host: &Hostname) -> bool {
 pub(crate) fn pods_on(state: &PersistedState, host: &Hostname) -> Vec<SlotName> {
     let is_on_agent = |slot: &Slot| {
         let placement = slot.placement();
-        placement.is_some_and(|placement| is_on(placement, host))
+        placement.is_some_and(|placement| is_on_host(placement, host))
     };
     let slots = state.slots().iter().filter(|(_, slot)| is_on_agent(slot));
     slots.map(|(index, _)| index).collect()
@@ -73,17 +73,21 @@ fn require_pods_on(
     host: &Hostname,
 ) -> Result<Vec<SlotName>, AgentRefusal> {
     match pods_on(&model.state, host) {
-        pods if pods.is_empty() => Err(AgentRefusal::NothingThere(host.clone())),
+        pods if pods.is_empty() => Err(AgentRefusal::NoPodOnAgent(host.clone())),
         pods => Ok(pods),
     }
 }
 
 /// Whether a retained volume is on `host` and may hold the data to recover from. While no cluster
 /// is known, the recovery advice waits for such a volume.
-fn is_awaited_on(state: &PersistedState, former: &Volume, host: &Hostname) -> bool {
+fn is_recovery_candidate_on(
+    state: &PersistedState,
+    former: &Volume,
+    host: &Hostname,
+) -> bool {
     (state.is_adopting() || state.lifecycle().lacks_source())
         && !former.is_given_up()
-        && is_on(former.placement(), host)
+        && is_on_host(former.placement(), host)
 }
 
 /// Validates `agent gone`, and returns the pods that it affects.
@@ -100,7 +104,7 @@ pub fn validate_agent_gone(
     let retained = state
         .left_volumes()
         .iter()
-        .filter(|former| is_awaited_on(state, former, host));
+        .filter(|former| is_recovery_candidate_on(state, former, host));
     let retained: Vec<SlotName> = retained.map(|former| former.pod().slot()).collect();
     if pods_on(state, host).is_empty() && !retained.is_empty() {
         return Ok(retained);
@@ -112,22 +116,22 @@ pub fn validate_agent_gone(
         serves || model.responds(**pod)
     };
     match candidates.find(is_alive) {
-        Some(pod) => Err(AgentRefusal::Answers(*pod)),
+        Some(pod) => Err(AgentRefusal::MemberStillResponds(*pod)),
         None => Ok(pods),
     }
 }
 
 /// Records the operator's declaration that a host is permanently gone.
-pub(crate) fn note_gone(state: &mut PersistedState, host: &Hostname) {
+pub(crate) fn mark_host_gone(state: &mut PersistedState, host: &Hostname) {
     for position in 0..state.left_volumes().len() {
-        if is_awaited_on(state, &state.left_volumes()[position], host) {
+        if is_recovery_candidate_on(state, &state.left_volumes()[position], host) {
             state.left_volumes_mut()[position].placement_mut().stage =
                 PlacementStage::GivenUp;
         }
     }
     for index in pods_on(state, host) {
         if let Some(slot) = state.slots_mut().get_mut(index) {
-            slot.note(|notes| notes.host_gone = true);
+            slot.update_reservation_flags(|notes| notes.host_gone = true);
         }
     }
 }
@@ -138,25 +142,25 @@ pub(crate) fn note_gone(state: &mut PersistedState, host: &Hostname) {
 /// Without a quorum, the member's etcd may never answer, so a recovery would otherwise ignore its
 /// data. During a restore the mark stays, because the restore relies on the operator's declaration
 /// until the new cluster has formed.
-pub(crate) fn note_returned(model: &mut Model, pod: SlotName) {
+pub(crate) fn clear_host_gone(model: &mut Model, pod: SlotName) {
     let is_switching =
         model.state.is_restoring() && model.state.lifecycle() != Lifecycle::Joining;
     let is_data_needed = model.observed.without_quorum_since.is_some() && !is_switching;
     if let Some(slot) = model.state.slots_mut().get_mut(pod)
         && is_data_needed
     {
-        slot.note(|notes| notes.host_gone = false);
+        slot.update_reservation_flags(|notes| notes.host_gone = false);
     }
 }
 
 /// Whether a member's host was declared gone and the member can be abandoned now. A voter of a
 /// formed cluster is abandoned only if the other voters have a quorum without it.
-pub(crate) fn is_given_up(model: &Model, index: SlotName) -> bool {
+pub(crate) fn can_abandon_member(model: &Model, index: SlotName) -> bool {
     let state = &model.state;
     let Some(slot) = state
         .slots()
         .get(index)
-        .filter(|slot| slot.notes().host_gone)
+        .filter(|slot| slot.reservation_flags().host_gone)
     else {
         return false;
     };
@@ -176,7 +180,7 @@ pub fn validate_drain(
 ) -> Result<Vec<(SlotName, DrainOutcome)>, AgentRefusal> {
     let pods = require_pods_on(model, host)?.into_iter();
     if let Some(busy) = blocking_change(&model.state, host) {
-        return Err(AgentRefusal::NotItsTurn(busy));
+        return Err(AgentRefusal::OtherChangeInProgress(busy));
     }
     let drained = pods.map(|pod| {
         let validation = validate_move(model, pod);
@@ -198,7 +202,10 @@ pub fn validate_drain(
     drained.collect()
 }
 
-fn validate_move(model: &Model, pod: SlotName) -> Result<NewPlace, ReplaceRefusal> {
+fn validate_move(
+    model: &Model,
+    pod: SlotName,
+) -> Result<ReplaceLocation, ReplaceRefusal> {
     replacement::validate(
         &assess(model),
         pod,
@@ -211,7 +218,7 @@ fn validate_move(model: &Model, pod: SlotName) -> Result<NewPlace, ReplaceRefusa
 /// that is already leaving `host` does not count.
 fn blocking_change(state: &PersistedState, host: &Hostname) -> Option<Cause> {
     let is_blocking = |(index, slot): &(SlotName, &Slot)| {
-        let is_on_agent = slot.placement().is_some_and(|it| is_on(it, host));
+        let is_on_agent = slot.placement().is_some_and(|it| is_on_host(it, host));
         is_changing_membership(*index, slot)
             && !(is_on_agent && leaves_agent(*index, slot))
     };
@@ -220,24 +227,25 @@ fn blocking_change(state: &PersistedState, host: &Hostname) -> Option<Cause> {
     }
     let mut former_volumes = state.left_volumes().iter();
     let is_replacement_unfinished = former_volumes
-        .any(|old| old.awaits_replacement() && !is_on(old.placement(), host));
+        .any(|old| old.awaits_replacement() && !is_on_host(old.placement(), host));
     is_replacement_unfinished.then_some(Cause::LastReplacement)
 }
 
 /// Whether a pod's member is joining, leaving, lost, or about to be replaced.
 fn is_changing_membership(index: SlotName, slot: &Slot) -> bool {
-    let changes = slot.membership().joins() || slot.membership().is_lost();
+    let changes = slot.membership().is_joining() || slot.membership().is_lost();
     index.is_leaving() || changes || slot.is_to_be_replaced()
 }
 
 /// Whether a pod's member is leaving, or is to be replaced by a member on another agent.
 pub(super) fn leaves_agent(index: SlotName, slot: &Slot) -> bool {
     let request = slot.replacement().request();
-    index.is_leaving() || request.is_some_and(|it| it.how.place == NewPlace::Elsewhere)
+    index.is_leaving()
+        || request.is_some_and(|it| it.how.place == ReplaceLocation::Elsewhere)
 }
 
 pub(super) const DRAIN_REPLACE_OPTIONS: ReplaceOptions = ReplaceOptions {
-    place: NewPlace::Elsewhere,
+    place: ReplaceLocation::Elsewhere,
     force: false,
 };
 

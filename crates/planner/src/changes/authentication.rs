@@ -41,7 +41,7 @@ pub(crate) fn switch(draft: &mut Draft<'_>) {
         });
     } else {
         // The answer may get lost, and the target may change meanwhile.
-        draft.state.doubt_authentication();
+        draft.state.mark_authentication_uncertain();
         let password = draft.model.target.root_password.clone();
         let effect = Effect::SwitchAuthentication {
             on,

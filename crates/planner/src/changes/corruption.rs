@@ -16,7 +16,7 @@ use crate::health::{alarms, quorum};
 use crate::model::Model;
 use crate::model::alarm::AlarmKind;
 use crate::model::observed::HashRound;
-use crate::model::state::{NewPlace, ReplaceCause, ReplaceMethod, ReplaceOptions};
+use crate::model::state::{ReplaceCause, ReplaceLocation, ReplaceMethod, ReplaceOptions};
 use crate::reconcile::draft::Draft;
 use crate::waiting::{Cause, WaitingReason};
 
@@ -75,7 +75,7 @@ fn exchange(draft: &mut Draft<'_>, index: SlotName) {
     }
     let agree = others_agree(draft.model, index);
     let how = ReplaceOptions {
-        place: NewPlace::InPlace,
+        place: ReplaceLocation::InPlace,
         force: false,
     };
     let refusal =
@@ -87,7 +87,7 @@ fn exchange(draft: &mut Draft<'_>, index: SlotName) {
             refusal: refusal.to_string(),
         }
     } else {
-        return replacement::repair(draft.slot_mut(index), ReplaceMethod::InPlace);
+        return replacement::start_repair(draft.slot_mut(index), ReplaceMethod::InPlace);
     };
     let why = why.into();
     draft.wait(index, WaitingReason::DataDamaged { why, failures: 0 });

@@ -245,7 +245,7 @@ fn defragment(draft: &mut Draft<'_>, index: SlotName) {
     if has_to_wait(draft, index, "defragmentation", &failures) {
         return;
     }
-    if let Some(reason) = guard::obstacle(draft, index) {
+    if let Some(reason) = guard::out_of_service_obstacle(draft, index) {
         draft.poll(index, reason);
         return;
     }

@@ -38,7 +38,7 @@ impl Procedure for DeployPlan {
         if let Some(slot) = slots.get_mut(step) {
             slot.repeat_deployment();
         }
-        Recovery.repeat(slots, step);
+        RecoveryPlan.repeat(slots, step);
     }
 
     fn strategy(&self, target: &Target) -> DeployStrategy {
@@ -50,6 +50,6 @@ impl Procedure for DeployPlan {
     }
 }
 
-pub(crate) struct Recovery;
+pub(crate) struct RecoveryPlan;
 
-impl Procedure for Recovery {}
+impl Procedure for RecoveryPlan {}

@@ -97,7 +97,7 @@ fn ask(draft: &mut Draft<'_>, question: Effect) -> Cause {
         return Cause::AskingEtcd(question.to_string());
     }
     if let Some(why) = draft.backs_off(Call::Downgrade) {
-        return Cause::EtcdDidNot {
+        return Cause::EtcdRequestFailed {
             request: question.to_string(),
             why: why.to_owned(),
         };

@@ -25,7 +25,7 @@ const STOP_LEAD_TIME: Duration = Duration::from_secs(60);
 
 /// Moves or stops at most one member whose agent is drained or due for maintenance, and resumes the
 /// members whose maintenance is over.
-pub(crate) fn leave_agents(draft: &mut Draft<'_>) {
+pub(crate) fn evacuate_agents(draft: &mut Draft<'_>) {
     let agents = draft.model.observed.agents.iter().flatten();
     let agents: Vec<&AgentFacts> = agents.map(|(_, agent)| agent).collect();
     for index in draft.slot_names() {
@@ -74,8 +74,8 @@ pub fn leaves_in_time(model: &Model, agent: &AgentId) -> bool {
                 plan_order::obstacle_to_repair(&model.state, slot.name()).is_some();
             let is_moving = agents::leaves_agent(slot.name(), slot)
                 && !slot.replacement().is_cancelled();
-            let was_resumed = slot.notes().left_for == agent.unavailable_from
-                && slot.replacement().given_up().is_none();
+            let was_resumed = slot.reservation_flags().left_for == agent.unavailable_from
+                && slot.replacement().given_up_reason().is_none();
             let calendar = model.to_calendar(model.clock);
             let is_maintenance_pending =
                 agent.is_to_be_empty(calendar) || agent.unavailable_from > Some(calendar);
@@ -89,7 +89,7 @@ pub fn leaves_in_time(model: &Model, agent: &AgentId) -> bool {
 /// Resumes a member that was paused for a maintenance window, and forgets that window.
 fn resume_after_window(draft: &mut Draft<'_>, index: SlotName) {
     let slot = draft.slot_mut(index);
-    slot.note(|notes| notes.left_for = None);
+    slot.update_reservation_flags(|notes| notes.left_for = None);
     if slot.is_paused_by(&Initiator::MaintenanceWindow) {
         slot.resume();
     }
@@ -112,7 +112,7 @@ fn move_or_pause(draft: &mut Draft<'_>, index: SlotName, agent: &AgentFacts) -> 
         Some(start) if !agent.is_drained => start,
         _ => Default::default(),
     };
-    let has_tried = draft.slot(index).notes().left_for == Some(window_start);
+    let has_tried = draft.slot(index).reservation_flags().left_for == Some(window_start);
     if !has_tried
         && replacement::validate(
             draft.model,
@@ -124,8 +124,8 @@ fn move_or_pause(draft: &mut Draft<'_>, index: SlotName, agent: &AgentFacts) -> 
     {
         draft
             .slot_mut(index)
-            .note(|notes| notes.left_for = Some(window_start));
-        replacement::request_now(
+            .update_reservation_flags(|notes| notes.left_for = Some(window_start));
+        replacement::request_during_pass(
             draft,
             index,
             DRAIN_REPLACE_OPTIONS,
@@ -136,14 +136,14 @@ fn move_or_pause(draft: &mut Draft<'_>, index: SlotName, agent: &AgentFacts) -> 
     // If the member has already left for this window and its move was not given up, an operator has
     // brought it back, so it is not paused again.
     let was_resumed_by_operator =
-        has_tried && draft.slot(index).replacement().given_up().is_none();
+        has_tried && draft.slot(index).replacement().given_up_reason().is_none();
     let is_due =
         !agent.is_drained && draft.calendar().plus(STOP_LEAD_TIME) >= window_start;
     if was_resumed_by_operator || !is_due || pause::judge(draft.model, index).is_err() {
         return false;
     }
     let slot = draft.slot_mut(index);
-    slot.note(|notes| notes.left_for = Some(window_start));
+    slot.update_reservation_flags(|notes| notes.left_for = Some(window_start));
     replacement::pause_instead(slot, Initiator::MaintenanceWindow, now);
     true
 }

@@ -15,7 +15,7 @@ use crate::quorum_guard::plan_order;
 
 /// Whether a procedure has anything left to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Work {
+pub(crate) enum WorkStatus {
     Remains,
     /// The procedure has finished, or nobody has started it.
     Done,
@@ -23,7 +23,7 @@ pub(crate) enum Work {
     Failed(Vec<String>),
 }
 
-pub(crate) fn work(model: &Assessment<'_>, plan: PlanName) -> Work {
+pub(crate) fn work_status(model: &Assessment<'_>, plan: PlanName) -> WorkStatus {
     let (state, procedure) = (&model.state, super::of(plan));
     let mut target_pods = (0..model.target.members).map(SlotName::of);
     let is_finished = match plan {
@@ -58,11 +58,11 @@ pub(crate) fn work(model: &Assessment<'_>, plan: PlanName) -> Work {
         }
     };
     if !is_finished {
-        return Work::Remains;
+        return WorkStatus::Remains;
     }
     match procedure.errors(model) {
-        errors if errors.is_empty() => Work::Done,
-        errors => Work::Failed(errors),
+        errors if errors.is_empty() => WorkStatus::Done,
+        errors => WorkStatus::Failed(errors),
     }
 }
 
@@ -145,7 +145,8 @@ pub(crate) fn awaits_member(
 ) -> bool {
     let state = &model.state;
     let has_member = state.slots().get(pod).is_some_and(|slot| {
-        let is_untouched = slot.updating().is_none() && slot.update_failure().is_none();
+        let is_untouched =
+            slot.update_attempt().is_none() && slot.update_failure().is_none();
         slot.is_deployed() && (slot.votes() || is_untouched)
     });
     plan == PlanName::Update

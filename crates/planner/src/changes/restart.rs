@@ -10,7 +10,8 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::retries::{Call, OperationKind};
 use crate::model::state::{
-    MembersPhase, NewPlace, ReplaceCause, ReplaceOptions, RestartRequest, StopCause,
+    MembersPhase, ReplaceCause, ReplaceLocation, ReplaceOptions, RestartRequest,
+    StopCause,
 };
 use crate::quorum_guard::{guard, plan_order, relaunch, stopping};
 use crate::reconcile::draft::Draft;
@@ -93,7 +94,7 @@ fn awaits_successor(model: &Model, pod: SlotName) -> bool {
     request.is_some_and(|request| {
         matches!(request.cause, ReplaceCause::Operator | ReplaceCause::Drain)
             && !request.how.force
-            && request.how.place != NewPlace::InPlace
+            && request.how.place != ReplaceLocation::InPlace
     })
 }
 
@@ -133,7 +134,7 @@ pub(crate) fn request(model: &mut Model, pod: SlotName, request: RestartRequest)
         .get(pod)
         .is_some_and(|slot| slot.is_being_compared())
     {
-        readers::read_again(model, pod);
+        readers::reset_reader(model, pod);
     }
     if let Some(slot) = model.state.slots_mut().get_mut(pod) {
         slot.request_restart(request);

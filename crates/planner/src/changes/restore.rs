@@ -11,7 +11,7 @@ pub mod staging;
 
 use etcd_config::DeployStrategy;
 use etcd_launch::SlotName;
-pub use jobs::report as volume_report;
+pub use jobs::latest_report as volume_report;
 pub use validation::{
     RestoreRefusal, validate_backup_restore, validate_reseed,
     validate_restore_without_saving,
@@ -39,7 +39,8 @@ impl Procedure for RestorePlan {
         state: &PersistedState,
         index: SlotName,
     ) -> Option<bool> {
-        let saves = saving::first_attempt(model).is_some_and(|(pod, _)| pod == index);
+        let saves =
+            saving::first_save_progress(model).is_some_and(|(pod, _)| pod == index);
         Some(saves || lacks_data(model, state, index))
     }
 
@@ -90,7 +91,7 @@ impl Procedure for RestorePlan {
                     RestoreSource::Backup { .. } => RestoreStep::CheckingMembers,
                 }
             }
-            None => return saving::first_attempt(model).map(|(_, reason)| reason),
+            None => return saving::first_save_progress(model).map(|(_, reason)| reason),
         };
         Some(WaitingReason::PreparingRestore { step })
     }

@@ -131,7 +131,7 @@ pub fn preview(model: &Model, context: &PreviewContext) -> Rollout {
 /// Like [`preview`], but works without a running scheduler, from only the target and the persisted
 /// state. The members are sorted by pod, since the restart order is unknown.
 #[must_use]
-pub fn predict(model: &Model) -> Rollout {
+pub fn preview_offline(model: &Model) -> Rollout {
     let offline_context = PreviewContext {
         previous_members: u16::MAX,
         restart_order: Vec::new(),

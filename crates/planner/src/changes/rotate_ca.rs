@@ -34,11 +34,11 @@ pub(crate) struct RotateCaPlan;
 impl Procedure for RotateCaPlan {
     /// After the first exchange, the plan is complete.
     fn is_idle(&self, state: &PersistedState) -> bool {
-        *state.authority() == Authority::default()
+        *state.ca_state() == Authority::default()
     }
 
     fn is_due(&self, _: &Model, state: &PersistedState, slot: &Slot) -> bool {
-        let rotation = state.authority().rotation.as_ref();
+        let rotation = state.ca_state().rotation.as_ref();
         rotation.is_some_and(|rotation| {
             rotation.stage != RotationStage::Renew
                 && slot.running().is_some_and(|it| it.issued < rotation.since)
@@ -51,7 +51,7 @@ impl Procedure for RotateCaPlan {
         state: &PersistedState,
         _: SlotName,
     ) -> Option<bool> {
-        Some(state.authority().rotation.is_some())
+        Some(state.ca_state().rotation.is_some())
     }
 
     /// A restarted member trusts other CAs. The next one waits until the peers have connected to it.
@@ -77,7 +77,7 @@ impl Procedure for RotateCaPlan {
         model: &Assessment<'_>,
         state: &PersistedState,
     ) -> Option<WaitingReason> {
-        let rotation = state.authority().rotation.as_ref();
+        let rotation = state.ca_state().rotation.as_ref();
         let mut slots = state.slots().iter();
         let is_renewed = rotation.is_some_and(|it| it.stage == RotationStage::Renew)
             && slots.all(|(index, pod)| !has_old_certificate(model, index, pod));
@@ -115,7 +115,7 @@ impl Procedure for RotateCaPlan {
             return true;
         }
         // It can be taken back as long as no member has a new certificate.
-        let rotation = state.authority().rotation.as_ref();
+        let rotation = state.ca_state().rotation.as_ref();
         let is_early = rotation.is_some_and(|it| it.stage == RotationStage::Trust);
         let is_stopped = command.verb == PlanVerb::Stop && command.part.phase.is_none();
         if is_early && is_stopped {
@@ -128,7 +128,7 @@ impl Procedure for RotateCaPlan {
 fn begins(state: &PersistedState, command: &PlanCommand) -> bool {
     command.part == PlanPart::plan(PlanName::RotateCa)
         && command.verb == PlanVerb::Start
-        && state.authority().rotation.is_none()
+        && state.ca_state().rotation.is_none()
 }
 
 fn begin(authority: &mut Authority, by: &str, now: Timestamp) {
@@ -142,7 +142,7 @@ fn begin(authority: &mut Authority, by: &str, now: Timestamp) {
 /// The certificate authorities that must exist before this command is carried out.
 pub fn next_authorities(model: &Model, command: &PlanCommand) -> Option<Authority> {
     begins(&model.state, command).then(|| {
-        let mut authority = model.state.authority().clone();
+        let mut authority = model.state.ca_state().clone();
         begin(&mut authority, &command.by, model.clock);
         authority
     })
@@ -156,13 +156,13 @@ fn has_old_certificate(model: &Model, index: SlotName, slot: &Slot) -> bool {
         .is_some_and(|it| it.tls.has_certificates());
     let seen = model.seen(index).certificates.as_ref();
     let peers = seen.and_then(|seen| seen.peers.as_ref());
-    let next = model.state.authority().number + 1;
+    let next = model.state.ca_state().number + 1;
     has_some && peers.and_then(|seen| seen.authority) != Some(next)
 }
 
 /// Goes on to the next stage when all members are ready for it.
 pub(crate) fn go_on(draft: &mut Draft<'_>) {
-    let Some(rotation) = draft.state.authority().rotation.clone() else {
+    let Some(rotation) = draft.state.ca_state().rotation.clone() else {
         return;
     };
     if rotation.stage == RotationStage::Renew {
@@ -195,7 +195,7 @@ fn renew_certificates(draft: &mut Draft<'_>) {
         let Some(launch) = slot.running() else {
             continue;
         };
-        let asked = draft.model.seen(index).renewal_asked;
+        let asked = draft.model.seen(index).renewal_requested_at;
         let is_old = has_old_certificate(draft.model, index, slot);
         let is_time = asked.is_none_or(|at| draft.now().since(at) >= ASK_AGAIN_AFTER);
         if is_old && is_time {

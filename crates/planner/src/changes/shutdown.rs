@@ -88,7 +88,7 @@ fn validate_members(model: &Assessment<'_>, force: bool) -> Result<(), StopError
 }
 
 fn is_changing(slot: &Slot) -> bool {
-    slot.name().is_leaving() || slot.is_to_be_replaced() || slot.membership().joins()
+    slot.name().is_leaving() || slot.is_to_be_replaced() || slot.membership().is_joining()
 }
 
 /// Returns the text that tells the operator what `start` will do.
@@ -178,7 +178,10 @@ pub(crate) fn record_backup(
     outcome: &Outcome,
     is_other_operation_running: bool,
 ) {
-    let shutdown = model.state.cluster().shutdown_at(ShutdownStage::BackingUp);
+    let shutdown = model
+        .state
+        .cluster()
+        .shutdown_in_stage(ShutdownStage::BackingUp);
     let Some(is_forced) = shutdown
         .filter(|shutdown| shutdown.since == since)
         .map(|shutdown| shutdown.is_forced)
@@ -211,8 +214,11 @@ pub(crate) fn record_backup(
 }
 
 /// Asks for the backup before a stop. Returns whether a stop waits for it, in which case no other work may begin.
-pub(crate) fn back_up(draft: &mut Draft<'_>) -> bool {
-    let Some(shutdown) = draft.state.cluster().shutdown_at(ShutdownStage::BackingUp)
+pub(crate) fn request_backup(draft: &mut Draft<'_>) -> bool {
+    let Some(shutdown) = draft
+        .state
+        .cluster()
+        .shutdown_in_stage(ShutdownStage::BackingUp)
     else {
         return false;
     };
@@ -229,21 +235,21 @@ pub(crate) fn back_up(draft: &mut Draft<'_>) -> bool {
 /// Runs the entire planner pass for a stopped cluster. It stops only the tasks that are in the
 /// persisted state. If that state is an outdated copy, an unknown task may be a member that a later
 /// `start` has launched, and must not be killed.
-pub(crate) fn keep_stopped(draft: &mut Draft<'_>) {
+pub(crate) fn run_stopped_pass(draft: &mut Draft<'_>) {
     for pod in draft.slot_names() {
         if draft.slot(pod).runs() {
             stopping::stop_at_once(draft, pod, StopCause::Shutdown);
         }
     }
     verification::launch(draft);
-    draft.service_waiting = reason(draft.model);
+    draft.service_waiting = waiting_reason(draft.model);
 }
 
 /// Returns the waiting reason of a cluster that is stopping or stopped, or `None` if no operator
 /// has stopped it.
-pub(crate) fn reason(model: &Assessment<'_>) -> Option<WaitingReason> {
-    let by = model.state.cluster().stopped()?.by.clone();
-    Some(match still_running(model) {
+pub(crate) fn waiting_reason(model: &Assessment<'_>) -> Option<WaitingReason> {
+    let by = model.state.cluster().shutdown_if_stopped()?.by.clone();
+    Some(match pods_still_running(model) {
         pods if pods.is_empty() => WaitingReason::ClusterStopped { by },
         pods => WaitingReason::StoppingCluster { pods },
     })
@@ -252,7 +258,7 @@ pub(crate) fn reason(model: &Assessment<'_>) -> Option<WaitingReason> {
 /// Returns the pods whose tasks have to end before the stop is complete. A minority of the members
 /// on unreachable hosts is not waited for: it cannot serve clients, and is stopped when those hosts
 /// return.
-pub(crate) fn still_running(model: &Assessment<'_>) -> Vec<SlotName> {
+pub(crate) fn pods_still_running(model: &Assessment<'_>) -> Vec<SlotName> {
     let running: Vec<SlotName> = model.pods().filter(|pod| model.runs(*pod)).collect();
     let is_minority = running.len() < quorum::majority(quorum::voter_count(&model.state));
     if is_minority && running.iter().all(|pod| model.is_unreachable(*pod)) {
@@ -269,7 +275,7 @@ pub(crate) fn finish_start(draft: &mut Draft<'_>) {
     if model
         .state
         .cluster()
-        .shutdown_at(ShutdownStage::Starting)
+        .shutdown_in_stage(ShutdownStage::Starting)
         .is_none()
     {
         return;
@@ -300,7 +306,7 @@ pub(crate) fn starts_unchanged(draft: &Draft<'_>, pod: SlotName) -> bool {
     if draft
         .state
         .cluster()
-        .shutdown_at(ShutdownStage::Starting)
+        .shutdown_in_stage(ShutdownStage::Starting)
         .is_none()
     {
         return false;

@@ -84,7 +84,7 @@ impl Procedure for SwitchTlsPlan {
         draft: &Draft<'_>,
         _index: SlotName,
     ) -> Option<WaitingReason> {
-        update::why_stopped(draft)
+        update::blocking_reason(draft)
     }
 
     /// Whether every member accepts both schemes from clients, and an operator has to say that
@@ -95,7 +95,10 @@ impl Procedure for SwitchTlsPlan {
         state: &PersistedState,
     ) -> Option<WaitingReason> {
         let reached = launch_config::tls_of_new_members(model, state);
-        let is_under_way = state.slots().values().any(|slot| slot.updating().is_some());
+        let is_under_way = state
+            .slots()
+            .values()
+            .any(|slot| slot.update_attempt().is_some());
         (needs_approval(model, state, reached)
             && is_even(state, reached)
             && !is_under_way)

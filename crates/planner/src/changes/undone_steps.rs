@@ -13,19 +13,19 @@ use crate::model::state::{PersistedState, Round, Stage, Step};
 
 /// A step that counts as complete although its work was not done.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Undone {
+pub(crate) struct UndoneStep {
     pub(crate) pod: SlotName,
     pub(crate) plan: PlanName,
     /// Why the pod's replacement was given up. It is `None` if an operator has forced the step.
-    pub(crate) given_up: Option<String>,
+    pub(crate) replacement_failure: Option<String>,
 }
 
-impl Undone {
+impl UndoneStep {
     pub(crate) fn cause_and_remedy(&self) -> (String, Option<Remedy>) {
-        let Undone {
+        let UndoneStep {
             pod,
             plan,
-            given_up,
+            replacement_failure: given_up,
         } = self;
         if let Some(why) = given_up {
             return (format!("{pod} was not replaced: {why}"), None);
@@ -51,9 +51,9 @@ pub(crate) fn undone_step_messages(
     plan: PlanName,
 ) -> Vec<String> {
     if plan == PlanName::Maintenance {
-        return not_defragmented(&model.state);
+        return skipped_defragmentation_messages(&model.state);
     }
-    let describe = |step: &Undone| {
+    let describe = |step: &UndoneStep| {
         let (cause, remedy) = step.cause_and_remedy();
         explanation(&cause, remedy.as_slice())
     };
@@ -64,7 +64,7 @@ pub(crate) fn undone_step_messages(
 ///
 /// `status` does not warn about these steps. A fragmented database is no risk until it nears its
 /// quota, which has its own warning.
-fn not_defragmented(state: &PersistedState) -> Vec<String> {
+fn skipped_defragmentation_messages(state: &PersistedState) -> Vec<String> {
     let Some(round) = &state.maintenance().round else {
         return Vec::new();
     };
@@ -80,7 +80,7 @@ fn not_defragmented(state: &PersistedState) -> Vec<String> {
 }
 
 /// Returns the steps of `plan` that count as complete although their work was not done.
-pub(crate) fn steps(model: &Assessment<'_>, plan: PlanName) -> Vec<Undone> {
+pub(crate) fn steps(model: &Assessment<'_>, plan: PlanName) -> Vec<UndoneStep> {
     let target_pods = (0..model.target.members).map(SlotName::of);
     let pods_with_slot = model.state.slots().names();
     let pods: BTreeSet<SlotName> = target_pods.chain(pods_with_slot).collect();
@@ -94,15 +94,15 @@ fn undone_step(
     model: &Assessment<'_>,
     plan: PlanName,
     index: SlotName,
-) -> Option<Undone> {
+) -> Option<UndoneStep> {
     let state = &model.state;
     let slot = state.slots().get(index);
-    let not_replaced = slot.and_then(|slot| slot.replacement().given_up());
+    let not_replaced = slot.and_then(|slot| slot.replacement().given_up_reason());
     if let (PlanName::Recovery, Some(why)) = (plan, not_replaced) {
-        return Some(Undone {
+        return Some(UndoneStep {
             pod: index,
             plan,
-            given_up: Some(why.to_owned()),
+            replacement_failure: Some(why.to_owned()),
         });
     }
     if !state.overrides().is_forced(plan, index) {
@@ -121,10 +121,10 @@ fn undone_step(
         }
         _ => false,
     };
-    is_undone.then_some(Undone {
+    is_undone.then_some(UndoneStep {
         pod: index,
         plan,
-        given_up: None,
+        replacement_failure: None,
     })
 }
 

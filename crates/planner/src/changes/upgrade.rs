@@ -76,10 +76,10 @@ pub(crate) fn obstacle(draft: &mut Draft<'_>, next: SlotName) -> Option<WaitingR
 /// writes since then, and explains no crash. If a version is unknown, the snapshot counts, since the members may be
 /// unable to start without the upgrade.
 fn has_snapshot_for(draft: &Draft<'_>, wanted: Option<EtcdVersion>) -> bool {
-    if draft.state.snapshot().is_none() {
+    if draft.state.pre_upgrade_snapshot().is_none() {
         return false;
     }
-    match (draft.model.inventory.snapshot_precedes, wanted) {
+    match (draft.model.inventory.snapshot_target_version, wanted) {
         (Some(attempted), Some(wanted)) => attempted.has_same_minor(wanted),
         _ => true,
     }
@@ -173,7 +173,7 @@ fn not_ready(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
         });
     }
     let mut slots = draft.state.slots().iter();
-    let is_joining = slots.find(|(_, slot)| slot.membership().joins());
+    let is_joining = slots.find(|(_, slot)| slot.membership().is_joining());
     if let Some((index, _)) = is_joining {
         return Some(Cause::NotVoter(index));
     }
@@ -260,7 +260,7 @@ fn differing_versions(draft: &Draft<'_>) -> Option<Cause> {
 /// Has a snapshot taken, unless there is a recent one.
 fn no_snapshot(draft: &mut Draft<'_>) -> Option<Cause> {
     let (model, now) = (draft.model, draft.now());
-    let snapshot = draft.state.snapshot();
+    let snapshot = draft.state.pre_upgrade_snapshot();
     let is_new = snapshot.is_some_and(|snapshot| {
         let is_for_step = snapshot
             .precedes

@@ -26,7 +26,7 @@ fn address(slot: &Slot) -> Option<String> {
 
 /// Returns the members' addresses that clients presumably use: those from before any moves that
 /// still work. If none of them works, clients must have been given the current addresses.
-fn known_to_clients(state: &PersistedState) -> BTreeSet<String> {
+fn addresses_known_to_clients(state: &PersistedState) -> BTreeSet<String> {
     let current: BTreeSet<String> = state.slots().values().filter_map(address).collect();
     match &current & state.client_addresses() {
         none if none.is_empty() => current,
@@ -36,19 +36,20 @@ fn known_to_clients(state: &PersistedState) -> BTreeSet<String> {
 
 /// Persists the addresses that clients know while a member is about to move, so that later previews
 /// can warn before the last of them goes away.
-pub(crate) fn note_addresses(state: &mut PersistedState) {
-    if state
-        .slots()
-        .values()
-        .any(|it| it.votes() && (it.is_to_be_replaced() || it.notes().host_gone))
-    {
-        state.set_client_addresses(known_to_clients(state));
+pub(crate) fn record_client_addresses(state: &mut PersistedState) {
+    if state.slots().values().any(|it| {
+        it.votes() && (it.is_to_be_replaced() || it.reservation_flags().host_gone)
+    }) {
+        state.set_client_addresses(addresses_known_to_clients(state));
     }
 }
 
 /// Returns a sentence to append to the preview of a command that stops these pods' members, if one
 /// of them is the leader. Otherwise returns an empty string.
-pub(super) fn of_stop(model: &Model, mut pods: impl Iterator<Item = SlotName>) -> String {
+pub(super) fn stop_warning(
+    model: &Model,
+    mut pods: impl Iterator<Item = SlotName>,
+) -> String {
     if pods.any(|pod| quorum::leads(model, &model.state, pod)) {
         format!(" {RENEWS_LEASES}")
     } else {
@@ -57,7 +58,7 @@ pub(super) fn of_stop(model: &Model, mut pods: impl Iterator<Item = SlotName>) -
 }
 
 /// Sentences to append to the preview of a command that moves these pods.
-pub(super) fn of_move(
+pub(super) fn move_warning(
     state: &PersistedState,
     pods: impl IntoIterator<Item = SlotName>,
 ) -> String {
@@ -68,7 +69,7 @@ pub(super) fn of_move(
     let list = retired.join(", ");
     if retired.is_empty() {
         String::new()
-    } else if known_to_clients(state)
+    } else if addresses_known_to_clients(state)
         .iter()
         .all(|it| retired.contains(it))
     {

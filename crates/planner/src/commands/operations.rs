@@ -44,9 +44,10 @@ pub(crate) fn start(
                 // Stopping a restore may start a rollback, which takes time. The restore's
                 // operation lasts until that rollback has ended.
                 *stopped_by = Some(author.to_owned());
-                is_restore_withdrawn.then(|| stopped(PlanName::Restore, author))
+                is_restore_withdrawn
+                    .then(|| plan_stopped_result(PlanName::Restore, author))
             }
-            _ => interruption(before, earlier, command, &goal, author, id),
+            _ => result_if_interrupted(before, earlier, command, &goal, author, id),
         };
         if let Some(result) = result {
             earlier.finish(result, now);
@@ -154,7 +155,7 @@ fn goal_of(command: &Command, before: &PersistedState, after: &PersistedState) -
 
 /// Returns the result with which a new command ends the running operation `earlier`, or `None` if
 /// that operation continues. `id` is the ID of the new command's operation.
-fn interruption(
+fn result_if_interrupted(
     state: &PersistedState,
     earlier: &Operation,
     command: &Command,
@@ -169,7 +170,7 @@ fn interruption(
             (PlanVerb::Stop, Goal::Plan(plan) | Goal::Rollout(plan, _))
                 if *plan == part.plan =>
             {
-                Some(stopped(*plan, author))
+                Some(plan_stopped_result(*plan, author))
             }
             (PlanVerb::ForceComplete, Goal::Pod(pod, _))
                 if part.plan == PlanName::Recovery =>
@@ -276,7 +277,7 @@ fn interrupted_by_update(
     Some(OperationResult::Superseded { by: id, cause })
 }
 
-fn stopped(plan: PlanName, author: &str) -> OperationResult {
+fn plan_stopped_result(plan: PlanName, author: &str) -> OperationResult {
     OperationResult::Cancelled {
         by: author.to_owned(),
         cause: format!("plan {plan} was stopped by {author} before it was complete"),
@@ -333,7 +334,7 @@ pub fn finish_prefix_restore(
 /// How the options and binaries that a scheduler starts with compare to those of the previous
 /// start.
 #[derive(Clone, Debug)]
-pub enum StartedWith {
+pub enum StartupOptionsChange {
     /// The options and binaries are unchanged.
     SameOptions,
     /// The options or binaries have changed, and the scheduler has accepted them.
@@ -347,7 +348,7 @@ pub enum StartedWith {
 /// that no operator has announced.
 pub fn record_start(
     state: &mut PersistedState,
-    options_change: StartedWith,
+    options_change: StartupOptionsChange,
     source: &str,
     now: Timestamp,
 ) {
@@ -355,7 +356,7 @@ pub fn record_start(
     for operation in operations.running_mut() {
         let cause = match (&operation.goal, &options_change) {
             (Goal::Job, _) => "a restart of the scheduler has interrupted it".to_owned(),
-            (Goal::AnnouncedUpdate(_), StartedWith::Refusals(reasons)) => {
+            (Goal::AnnouncedUpdate(_), StartupOptionsChange::Refusals(reasons)) => {
                 format!(
                     "the scheduler has refused the options: {}",
                     reasons.join("; ")
@@ -363,7 +364,7 @@ pub fn record_start(
             }
             // An update of only the package version may leave the options and binaries unchanged,
             // and has then succeeded.
-            (Goal::AnnouncedUpdate(options), StartedWith::SameOptions)
+            (Goal::AnnouncedUpdate(options), StartupOptionsChange::SameOptions)
                 if options.is_empty() =>
             {
                 operation.finish(OperationResult::Succeeded, now);
@@ -373,7 +374,7 @@ pub fn record_start(
         };
         operation.finish(OperationResult::Failed(cause), now);
     }
-    let StartedWith::Update(update) = options_change else {
+    let StartupOptionsChange::Update(update) = options_change else {
         return;
     };
     let announced = operations.running().filter(|operation| {
@@ -407,7 +408,7 @@ pub fn record_start(
 
 /// Ends the running operations that have reached a result. If this planner pass has changed the
 /// state, that is left to the next pass, so that no result is based on a half-finished transition.
-pub(crate) fn settle(draft: &mut Draft<'_>) {
+pub(crate) fn finish_completed(draft: &mut Draft<'_>) {
     let (model, now) = (draft.model, draft.now());
     let mut running = model.state.operations().running().peekable();
     if running.peek().is_none() || draft.state != model.state {

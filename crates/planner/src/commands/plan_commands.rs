@@ -39,8 +39,8 @@ use crate::plans::{PhaseView, PlanView, Status, StepView};
 pub fn judge(model: &Model, command: &PlanCommand) -> Result<(), PlanRefusal> {
     let model = &assess(model);
     let (state, part) = (&model.state, &command.part);
-    let releases =
-        command.verb == PlanVerb::Continue && !release::selected(model, part).is_empty();
+    let releases = command.verb == PlanVerb::Continue
+        && !release::selected_volumes(model, part).is_empty();
     if releases || adoption::requests_minority_adoption(model, command) {
         return Ok(());
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use etcd_launch::SlotName;
 
-use crate::changes::agents::{self, AgentRefusal, DrainOutcome, HostNeeded};
+use crate::changes::agents::{self, AgentRefusal, DrainOutcome, HostDeletionBlocker};
 use crate::changes::defragment::{self, MaintenanceRefusal};
 use crate::changes::pause::{self, PauseRefusal};
 use crate::changes::replacement::{CancelRefusal, ReplaceRefusal};
@@ -26,7 +26,8 @@ use crate::model::offer::{Hostname, ReservationId};
 use crate::model::overrides::PlanName;
 use crate::model::plan_command::PlanCommand;
 use crate::model::state::{
-    MaintenanceRequest, NewPlace, PersistedState, ReplaceCause, ReplaceOptions, TargetId,
+    MaintenanceRequest, PersistedState, ReplaceCause, ReplaceLocation, ReplaceOptions,
+    TargetId,
 };
 use crate::waiting::WouldLoseQuorum;
 
@@ -54,7 +55,7 @@ impl Command {
         match &self {
             Command::Uninstall { service, .. } if *service != model.target.service => {
                 let own_name = model.target.service.clone();
-                return Err(CommandRefusal::OtherService(own_name));
+                return Err(CommandRefusal::WrongServiceName(own_name));
             }
             // During an uninstall, `SaveVolumes` is refused further down, with a more specific
             // error.
@@ -81,7 +82,7 @@ impl Command {
             Command::ChangeTarget {
                 from: Some(from), ..
             } if *from != model.target_id => {
-                return Err(CommandRefusal::OtherTarget(model.target_id.clone()));
+                return Err(CommandRefusal::TargetChanged(model.target_id.clone()));
             }
             _ => {}
         }
@@ -124,7 +125,7 @@ impl ClusterStopped {
         if !state.is_stopped() {
             return None;
         }
-        let shutdown = state.cluster().stopped()?;
+        let shutdown = state.cluster().shutdown_if_stopped()?;
         Some(ClusterStopped {
             by: shutdown.by.clone(),
         })
@@ -145,7 +146,7 @@ fn add_blocking_operation(
             R::Replace(_, ReplaceRefusal::NotFormed)
                 | R::Pause(_, PauseRefusal::NotFormed)
                 | R::Maintain(MaintenanceRefusal::NotFormed)
-                | R::Restore(RestoreRefusal::UnderWay(_))
+                | R::Restore(RestoreRefusal::InProgress(_))
                 | R::Stop(StopError::NotFormed)
         ) || matches!(refusal, R::Agent(AgentRefusal::Stays { .. }))
             && !state.cluster().is_formed();
@@ -155,7 +156,7 @@ fn add_blocking_operation(
             restore,
         };
     }
-    let changing = |pod: SlotName| blocking::changing(model, pod);
+    let changing = |pod: SlotName| blocking::operation_changing_pod(model, pod);
     let operation = match &refusal {
         R::Replace(
             pod,
@@ -167,14 +168,16 @@ fn add_blocking_operation(
             StopError::OtherOperation
             | StopError::MemberChanging(_)
             | StopError::VotersDown(_),
-        ) => blocking::of_shutdown(state),
-        R::Agent(AgentRefusal::NotItsTurn(cause)) => blocking::of_cause(model, cause),
+        ) => blocking::operation_blocking_stop(state),
+        R::Agent(AgentRefusal::OtherChangeInProgress(cause)) => {
+            blocking::operation_behind_cause(model, cause)
+        }
         R::Restart(_, cost)
         | R::Replace(_, ReplaceRefusal::WouldLoseQuorum(cost))
         | R::Pause(_, PauseRefusal::WouldLoseQuorum(cost)) => {
             cost.down.iter().copied().find_map(changing)
         }
-        R::Restore(RestoreRefusal::Unreachable(why))
+        R::Restore(RestoreRefusal::Blocked(why))
             if Some(why) == restore::preview::options_obstacle(model).as_ref() =>
         {
             blocking::rollouts(state).next()
@@ -182,7 +185,7 @@ fn add_blocking_operation(
         _ => None,
     };
     match operation {
-        Some(operation) => R::BehindOperation {
+        Some(operation) => R::BlockedByOperation {
             refusal: Box::new(refusal),
             operation: operation.to_string(),
         },
@@ -194,8 +197,8 @@ fn add_blocking_operation(
 /// each mapped to the reason.
 pub fn refused_pod_commands(model: &Model, pod: SlotName) -> BTreeMap<String, String> {
     let commands = [
-        ("replace", Command::replace(pod, NewPlace::Any)),
-        ("reset", Command::replace(pod, NewPlace::InPlace)),
+        ("replace", Command::replace(pod, ReplaceLocation::Any)),
+        ("reset", Command::replace(pod, ReplaceLocation::InPlace)),
         ("restart", Command::RestartPod { pod }),
     ];
     commands
@@ -244,7 +247,8 @@ fn validate_with_procedure(
         Command::AgentGone { host } => {
             let pods = agents::validate_agent_gone(model, host)?;
             return Ok(Some(
-                describe_gone_host(&pods) + &client_impact::of_move(&model.state, pods),
+                describe_gone_host(&pods)
+                    + &client_impact::move_warning(&model.state, pods),
             ));
         }
         Command::DrainAgent { host } => {
@@ -255,8 +259,11 @@ fn validate_with_procedure(
                 .map(|it| it.0);
             return Ok(Some(
                 describe_drain(model, &pods)
-                    + &client_impact::of_move(&model.state, moving)
-                    + &client_impact::of_stop(model, pods.iter().map(|(pod, _)| *pod)),
+                    + &client_impact::move_warning(&model.state, moving)
+                    + &client_impact::stop_warning(
+                        model,
+                        pods.iter().map(|(pod, _)| *pod),
+                    ),
             ));
         }
         Command::PausePod { pod } => {
@@ -301,14 +308,15 @@ fn validate_with_procedure(
             } else {
                 restore::validate_backup_restore(model, fenced)?;
             }
-            return Ok(restore::preview::remarks(model, fenced, *without_saving));
+            return Ok(restore::preview::warnings(model, fenced, *without_saving));
         }
         Command::Reseed { pod, fenced } => {
             restore::validate_reseed(model, *pod, fenced)?;
         }
         Command::StopCluster { force } => {
             let message = shutdown::validate_stop(model, *force)?;
-            if !model.state.is_stopped() && blocking::of_shutdown(&model.state).is_some()
+            if !model.state.is_stopped()
+                && blocking::operation_blocking_stop(&model.state).is_some()
             {
                 return Err(StopError::OtherOperation.into());
             }
@@ -359,9 +367,11 @@ fn preview_replacement(
     host: Option<&Hostname>,
 ) -> String {
     let preview = replacement::preview(model, pod, options, host);
-    let addresses = client_impact::of_move(&model.state, preview.may_move.then_some(pod));
-    let mut text =
-        preview.text + &addresses + &client_impact::of_stop(model, [pod].into_iter());
+    let addresses =
+        client_impact::move_warning(&model.state, preview.may_move.then_some(pod));
+    let mut text = preview.text
+        + &addresses
+        + &client_impact::stop_warning(model, [pod].into_iter());
     if model.state.is_authentication_enabled() {
         text = format!("{text} {}", crate::waiting::ENDS_PASSWORD_SESSIONS);
     }
@@ -425,7 +435,7 @@ pub enum CommandRefusal {
     Agent(#[from] AgentRefusal),
     /// The host cannot be deleted, because the service may still need it.
     #[error("Do not delete this host yet: {0}")]
-    HostNeeded(#[from] HostNeeded),
+    HostNeeded(#[from] HostDeletionBlocker),
     #[error("Cannot cancel the replacement of {0}: {1}")]
     CancelReplace(SlotName, #[source] CancelRefusal),
     #[error("Cannot pause {0}: {1}{hint}", hint = shutdown_hint(.1))]
@@ -464,16 +474,16 @@ pub enum CommandRefusal {
     },
     /// Wraps another refusal, together with the running operation that caused it.
     #[error("{refusal}. In the way: {operation}")]
-    BehindOperation {
+    BlockedByOperation {
         refusal: Box<CommandRefusal>,
         operation: String,
     },
     /// The state store is unavailable, so the command could not be persisted.
     #[error("Cannot accept commands now: {0}")]
-    NoStore(String),
+    StateStoreUnavailable(String),
     /// The members would not be able to get TLS certificates.
     #[error("No certificates: {0}")]
-    NoAuthorities(String),
+    CertificatesUnavailable(String),
     /// The reservation cannot be freed, because this service needs it.
     #[error("Reservation {0} stays: this service uses it, or may still take it over.")]
     ReservationInUse(ReservationId),
@@ -481,13 +491,13 @@ pub enum CommandRefusal {
     Uninstalled,
     /// The command names another service than the one that this scheduler manages.
     #[error("This scheduler manages the service {0}. Give the name of that service.")]
-    OtherService(String),
+    WrongServiceName(String),
     /// The command was based on a target configuration that has been replaced meanwhile.
     #[error(
         "The target has changed to {}. Compare it with `config diff`, then try again.",
         .0.0
     )]
-    OtherTarget(TargetId),
+    TargetChanged(TargetId),
 }
 
 impl CommandRefusal {
@@ -495,7 +505,7 @@ impl CommandRefusal {
     #[must_use]
     pub fn inner(&self) -> &CommandRefusal {
         match self {
-            CommandRefusal::BehindOperation { refusal, .. } => refusal,
+            CommandRefusal::BlockedByOperation { refusal, .. } => refusal,
             refusal => refusal,
         }
     }

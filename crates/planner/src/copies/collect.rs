@@ -19,25 +19,28 @@ use crate::model::time::Timestamp;
 pub(crate) const VOLUME_READ_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The scheduler stops trying to read or save a volume after this many consecutive failures.
-pub(crate) const READER_ATTEMPTS: u32 = 3;
+pub(crate) const MAX_READER_ATTEMPTS: u32 = 3;
 
-pub(super) fn all(model: &Model) -> Vec<KnownCopy> {
+pub(super) fn all_copies(model: &Model) -> Vec<KnownCopy> {
     let state = &model.state;
     let mut copies = Vec::new();
     for slot in state.slots().values() {
         if state.is_adopting() {
-            copies.extend(of_adopted_member(model, slot));
+            copies.extend(adopted_member_copy(model, slot));
         } else if state.cluster().is_formed() {
-            copies.extend(of_member(model, slot));
+            copies.extend(member_copy(model, slot));
         }
         copies.extend(set_aside_in_slot(model, slot));
     }
     for (pod, idle_volume) in idle::volumes(state) {
-        if state.compared_slot_with(idle_volume.id()).is_none() {
+        if state
+            .compared_slot_with_reservation(idle_volume.id())
+            .is_none()
+        {
             copies.extend(on_idle_volume(model, pod, idle_volume));
         }
     }
-    let backups = backups(model, &copies);
+    let backups = backup_copies(model, &copies);
     copies.extend(backups);
     copies
 }
@@ -61,7 +64,7 @@ fn unidentified_copy(location: Location, access: Access) -> KnownCopy {
         member: None,
         position: None,
         used_at_ms: None,
-        members: None,
+        member_count: None,
     }
 }
 
@@ -72,12 +75,12 @@ fn with_cluster_info(copy: KnownCopy, holds: Option<Holds>) -> KnownCopy {
     KnownCopy {
         cluster: Some(holds.cluster_id),
         used_at_ms: Some(holds.started_ms),
-        members: holds.members,
+        member_count: holds.members,
         ..copy
     }
 }
 
-fn set_aside(volume: CopyVolume, access: Access, kept: &KeptData) -> KnownCopy {
+fn set_aside_copy(volume: CopyVolume, access: Access, kept: &KeptData) -> KnownCopy {
     KnownCopy {
         cluster: Some(kept.owner.cluster_id),
         member: Some(kept.owner.member_id),
@@ -96,7 +99,7 @@ fn with_damage(access: Access, kept: &KeptData) -> Access {
     }
 }
 
-fn volume(pod: SlotName, placement: &Placement, is_retained: bool) -> CopyVolume {
+fn copy_volume(pod: SlotName, placement: &Placement, is_retained: bool) -> CopyVolume {
     CopyVolume {
         pod,
         reservation: placement.reservation_id.clone(),
@@ -112,13 +115,13 @@ fn has_no_wal(model: &Model, pod: SlotName) -> bool {
 
 /// Returns the copy of the data that a voter of the current cluster has, or `None` if the slot has
 /// no voter or no data.
-fn of_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
+fn member_copy(model: &Model, slot: &Slot) -> Option<KnownCopy> {
     let (state, pod) = (&model.state, slot.name());
     if !slot.votes() {
         return None;
     }
     let ids = state.ids_of(pod)?;
-    let location = Location::InPlace(volume(pod, slot.placement()?, false));
+    let location = Location::InPlace(copy_volume(pod, slot.placement()?, false));
     let is_unreachable = model
         .task(pod)
         .is_none_or(|task| task.state.is_out_of_reach());
@@ -127,7 +130,7 @@ fn of_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
     let access = match state.volume_fault(pod) {
         Some(VolumeFault::Missing) => return None,
         _ if links::is_data_deleted(model, pod) => return None,
-        _ if slot.notes().host_gone => Access::Gone,
+        _ if slot.reservation_flags().host_gone => Access::Gone,
         Some(fault) => Access::Unreadable(fault.as_str().to_owned()),
         None if is_unreachable => Access::Unreachable,
         // An initial member has no WAL, and thus no data, if its host moved before it had contacted
@@ -145,10 +148,10 @@ fn of_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
 
 /// Returns the copy of the data in a member's slot during an adoption, while the persisted state
 /// does not identify the cluster yet.
-fn of_adopted_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
+fn adopted_member_copy(model: &Model, slot: &Slot) -> Option<KnownCopy> {
     let pod = slot.name();
     slot.membership().enrolled()?;
-    let location = Location::InPlace(volume(pod, slot.placement()?, false));
+    let location = Location::InPlace(copy_volume(pod, slot.placement()?, false));
     let reported = model
         .inventory
         .member_on(slot.volume()?.id())
@@ -159,13 +162,15 @@ fn of_adopted_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
     let is_unreachable = answer.is_none() && quorum_loss::is_host_away(model, pod);
     let access = match model.state.volume_fault(pod) {
         Some(VolumeFault::Missing) => return None,
-        _ if slot.notes().host_gone && (is_unreachable || member.is_none()) => {
+        _ if slot.reservation_flags().host_gone
+            && (is_unreachable || member.is_none()) =>
+        {
             Access::Gone
         }
         Some(fault) => Access::Unreadable(fault.as_str().to_owned()),
         None if is_unreachable => Access::Unreachable,
         None if member.is_some() || runs_etcd(model, slot) => Access::Readable,
-        None => unread(model, model.state.adopted().unwrap_or_default()),
+        None => unreported_access(model, model.state.adopted_at().unwrap_or_default()),
     };
     let position = if has_no_wal(model, pod) {
         Some(LogPosition::default())
@@ -177,7 +182,7 @@ fn of_adopted_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
         position: position.filter(|_| access == Access::Readable),
         ..unidentified_copy(location, access)
     };
-    Some(with_cluster_info(copy, slot.notes().holds))
+    Some(with_cluster_info(copy, slot.reservation_flags().holds))
 }
 
 fn runs_etcd(model: &Model, slot: &Slot) -> bool {
@@ -187,7 +192,7 @@ fn runs_etcd(model: &Model, slot: &Slot) -> bool {
 
 /// Returns the access state of a volume whose agent is up but that no executor has reported yet:
 /// `Reading` until the timeout, and `Unreadable` afterwards.
-fn unread(model: &Model, wanted_since: Timestamp) -> Access {
+fn unreported_access(model: &Model, wanted_since: Timestamp) -> Access {
     let since = wanted_since.max(model.inventory.last_discovery_at);
     if model.clock.since(since) < VOLUME_READ_TIMEOUT {
         Access::Reading
@@ -207,15 +212,15 @@ fn set_aside_in_slot(model: &Model, slot: &Slot) -> Vec<KnownCopy> {
     let Some(persisted_volume) = slot.volume().filter(|volume| !is_read(volume)) else {
         return Vec::new();
     };
-    let volume = volume(slot.name(), persisted_volume.placement(), false);
+    let volume = copy_volume(slot.name(), persisted_volume.placement(), false);
     let reported = persisted_volume.contents().reported();
     reported
-        .map(|kept| set_aside(volume.clone(), access_in_slot(model, slot), &kept))
+        .map(|kept| set_aside_copy(volume.clone(), access_in_slot(model, slot), &kept))
         .collect()
 }
 
 fn access_in_slot(model: &Model, slot: &Slot) -> Access {
-    if slot.notes().host_gone {
+    if slot.reservation_flags().host_gone {
         Access::Gone
     } else if quorum_loss::is_host_away(model, slot.name()) {
         Access::Unreachable
@@ -235,7 +240,7 @@ fn on_idle_volume(
     pod: SlotName,
     persisted_volume: &state::Volume,
 ) -> Vec<KnownCopy> {
-    let volume = volume(
+    let volume = copy_volume(
         pod,
         persisted_volume.placement(),
         persisted_volume.departure().is_some(),
@@ -243,14 +248,14 @@ fn on_idle_volume(
     let reader = model.inventory.readers.get(&volume.reservation);
     let access = idle_access(model, persisted_volume.placement(), reader);
     let Some(reader) = reader.filter(|reader| reader.has_listed) else {
-        let label = label_on(model, &volume.reservation);
+        let label = cluster_info_from_labels(model, &volume.reservation);
         let copy = unidentified_copy(Location::InPlace(volume), access);
         return vec![with_cluster_info(copy, label)];
     };
 
     let reported = persisted_volume.contents().reported();
     let mut copies: Vec<KnownCopy> = reported
-        .map(|kept| set_aside(volume.clone(), access.clone(), &kept))
+        .map(|kept| set_aside_copy(volume.clone(), access.clone(), &kept))
         .collect();
     if let Some(holds) = persisted_volume.placement().notes.holds {
         // An export sets the live data directory aside. Keep the time of that data's last start,
@@ -261,7 +266,7 @@ fn on_idle_volume(
             }
         }
     }
-    if let Some((member, holds)) = reader.in_place {
+    if let Some((member, holds)) = reader.live_data_member {
         let is_in_place = |copy: &KnownCopy| {
             (copy.cluster, copy.member) == (Some(holds.cluster_id), Some(member))
         };
@@ -284,11 +289,11 @@ fn on_idle_volume(
 
 /// Returns the cluster ID and start time from the labels of the Mesos task on a volume. Returns
 /// `None` if the persisted state already identifies the cluster.
-fn label_on(model: &Model, volume: &ReservationId) -> Option<Holds> {
+fn cluster_info_from_labels(model: &Model, volume: &ReservationId) -> Option<Holds> {
     if !model.state.cluster().is_identity_unknown() {
         return None;
     }
-    let mut tasks = model.inventory.labels.tasks().iter();
+    let mut tasks = model.inventory.task_list.tasks().iter();
     let task = tasks.find(|task| task.reservation_id == *volume)?;
     Some(Holds {
         cluster_id: task.cluster_id,
@@ -310,21 +315,21 @@ fn idle_access(model: &Model, placement: &Placement, reader: Option<&Reader>) ->
     match reader {
         Some(reader) if reader.has_listed => Access::Readable,
         _ if !idle::must_be_read(model) => Access::NotRead,
-        Some(reader) if reader.failures.in_a_row >= READER_ATTEMPTS => {
+        Some(reader) if reader.failures.in_a_row >= MAX_READER_ATTEMPTS => {
             Access::Unreadable(reader.failures.last.clone().unwrap_or_default())
         }
-        Some(reader) => unread(model, reader.wanted_since),
+        Some(reader) => unreported_access(model, reader.needed_since),
         None => Access::Reading,
     }
 }
 
-fn backups(model: &Model, on_volumes: &[KnownCopy]) -> Vec<KnownCopy> {
+fn backup_copies(model: &Model, on_volumes: &[KnownCopy]) -> Vec<KnownCopy> {
     let StoredBackups::Listed(stored_backups) = &model.inventory.backups else {
         return Vec::new();
     };
     let is_ours = |stored: &&StoredBackup| {
         let cluster = Some(stored.cluster_id);
-        cluster == model.state.known_cluster()
+        cluster == model.state.formed_cluster_id()
             || on_volumes.iter().any(|copy| copy.cluster == cluster)
     };
     let own_installations: Vec<&String> = stored_backups

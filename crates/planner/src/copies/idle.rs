@@ -32,7 +32,8 @@ pub(crate) fn volumes(
 }
 
 pub(super) fn is_idle(slot: &Slot) -> bool {
-    let has_lost_member = slot.notes().was_used && slot.membership().enrolled().is_none();
+    let has_lost_member =
+        slot.reservation_flags().was_used && slot.membership().enrolled().is_none();
     (has_lost_member || slot.is_being_compared()) && !slot.runs()
 }
 
@@ -54,7 +55,7 @@ pub(crate) fn may_be_recovery_source(model: &Model) -> bool {
 /// If the persisted state is out of date, it is wrong about which volumes have the newest writes,
 /// and nothing reveals that. So the idle volumes are read before any recovery, even if a voter
 /// still has its data.
-fn outage(model: &Model) -> Option<Duration> {
+fn outage_duration(model: &Model) -> Option<Duration> {
     let state = &model.state;
     let is_running = matches!(state.lifecycle(), Lifecycle::Running | Lifecycle::Joining);
     if !is_running || state.uninstall().is_some() {
@@ -66,12 +67,12 @@ fn outage(model: &Model) -> Option<Duration> {
 
 /// Whether a known cluster has been without a quorum for longer than an election takes.
 pub(crate) fn is_outage_lasting(model: &Model) -> bool {
-    outage(model).is_some_and(|outage| outage >= MIN_OUTAGE_FOR_READERS)
+    outage_duration(model).is_some_and(|outage| outage >= MIN_OUTAGE_FOR_READERS)
 }
 
 /// Whether the ranking of copies is incomplete until the idle volumes have been read.
 pub(crate) fn must_be_read(model: &Model) -> bool {
-    may_be_recovery_source(model) || outage(model).is_some()
+    may_be_recovery_source(model) || outage_duration(model).is_some()
 }
 
 /// Whether readers are launched on the idle volumes now.
@@ -82,5 +83,5 @@ pub(crate) fn need_readers(model: &Model) -> bool {
 /// Whether, during an outage, Mesos lists volumes of this service that the persisted state does not
 /// have. If the outage lasts, these become retained volumes and are read.
 pub(crate) fn has_untracked_volumes(model: &Model) -> bool {
-    model.inventory.has_unknown_volumes && outage(model).is_some()
+    model.inventory.has_unknown_volumes && outage_duration(model).is_some()
 }

@@ -17,7 +17,7 @@ pub(crate) mod idle;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-pub(crate) use collect::{READER_ATTEMPTS, VOLUME_READ_TIMEOUT, last_entry};
+pub(crate) use collect::{MAX_READER_ATTEMPTS, VOLUME_READ_TIMEOUT, last_entry};
 use etcd_launch::{ClusterId, LogPosition, MemberId, SlotName, SupersededIdentity};
 
 use crate::model::Model;
@@ -37,7 +37,7 @@ pub(crate) struct KnownCopy {
     /// host recorded it.
     pub(crate) used_at_ms: Option<u64>,
     /// How many members the copy's cluster had at `used_at_ms`.
-    pub(crate) members: Option<usize>,
+    pub(crate) member_count: Option<usize>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,7 +84,7 @@ impl KnownCopy {
     }
 
     /// Returns the copy's volume if the copy is that volume's live data directory.
-    pub(crate) fn in_place(&self) -> Option<&CopyVolume> {
+    pub(crate) fn live_data_volume(&self) -> Option<&CopyVolume> {
         match &self.location {
             Location::InPlace(volume) => Some(volume),
             Location::SetAside(_) | Location::Backup(_) => None,
@@ -105,12 +105,12 @@ impl KnownCopy {
 
     /// Whether the copy is a live data directory whose member has never seen a leader.
     pub(crate) fn has_had_no_leader(&self) -> bool {
-        self.in_place().is_some() && self.position.is_some_and(|it| it.term <= 1)
+        self.live_data_volume().is_some() && self.position.is_some_and(|it| it.term <= 1)
     }
 
     /// Returns the term and index of the copy's last Raft entry, by which the copies of one cluster
     /// are ordered.
-    pub(crate) fn entry(&self) -> Option<(u64, u64)> {
+    pub(crate) fn last_entry_key(&self) -> Option<(u64, u64)> {
         self.position
             .map(|position| (position.term, position.index))
     }
@@ -121,7 +121,7 @@ impl KnownCopy {
 struct Recency {
     /// The cluster's 1-based position in the sequence of clusters that the scheduler has run, or 0
     /// if it is not in that sequence.
-    in_history: usize,
+    history_position: usize,
     /// False if this cluster's data is set aside on a volume of another cluster that has had a
     /// leader. That proves this cluster to be older, without relying on clocks.
     is_unreplaced: bool,
@@ -136,12 +136,15 @@ pub(crate) struct Ranking {
 }
 
 pub(crate) fn rank(model: &Model) -> Ranking {
-    Ranking::new(collect::all(model), &history(&model.state))
+    Ranking::new(collect::all_copies(model), &cluster_history(&model.state))
 }
 
 /// The clusters that this scheduler knows to have followed each other, the oldest first.
-fn history(state: &PersistedState) -> Vec<ClusterId> {
-    let replaced = state.replaced().iter().map(|entry| entry.cluster_id);
+fn cluster_history(state: &PersistedState) -> Vec<ClusterId> {
+    let replaced = state
+        .replaced_clusters()
+        .iter()
+        .map(|entry| entry.cluster_id);
     let current = state.cluster().reported_id();
     let history: Vec<ClusterId> = replaced.chain(current).collect();
     // Cluster ID 0 stands for an adopted cluster that was never identified. The order of the
@@ -158,7 +161,7 @@ impl Ranking {
                 .iter()
                 .rposition(|known| Some(*known) == copy.cluster);
             let cluster_recency = recency.entry(copy.cluster).or_insert(Recency {
-                in_history: rank_index.map_or(0, |rank_index| rank_index + 1),
+                history_position: rank_index.map_or(0, |rank_index| rank_index + 1),
                 is_unreplaced: !is_replaced(&copies, copy.cluster),
                 used_at_ms: None,
             });
@@ -171,7 +174,7 @@ impl Ranking {
             |copy: &KnownCopy| (Reverse(recency[&copy.cluster]), copy.cluster);
         sorted.sort_by_key(|copy| {
             let volume = copy.volume().map(|volume| (volume.is_retained, volume.pod));
-            (cluster_order(copy), Reverse(copy.entry()), volume)
+            (cluster_order(copy), Reverse(copy.last_entry_key()), volume)
         });
         for backup in backups {
             let is_behind = |copy: &KnownCopy| {
@@ -211,7 +214,7 @@ impl Ranking {
     pub(crate) fn may_be_newer(&self, copy: &KnownCopy, other: &KnownCopy) -> bool {
         match (copy.cluster, other.cluster) {
             (Some(own), Some(others)) if own != others => !self.is_later(others, own),
-            (Some(_), Some(_)) => match (copy.entry(), other.entry()) {
+            (Some(_), Some(_)) => match (copy.last_entry_key(), other.last_entry_key()) {
                 (Some(own), Some(others)) => own > others,
                 _ => true,
             },
@@ -227,8 +230,8 @@ impl Ranking {
         known.sort();
         match known[..] {
             [.., second, first] => {
-                (first.in_history, first.is_unreplaced)
-                    == (second.in_history, second.is_unreplaced)
+                (first.history_position, first.is_unreplaced)
+                    == (second.history_position, second.is_unreplaced)
             }
             _ => false,
         }
@@ -253,7 +256,7 @@ fn is_older_than_backup(copy: &KnownCopy, backup: &KnownCopy) -> bool {
 fn is_replaced(copies: &[KnownCopy], cluster: Option<ClusterId>) -> bool {
     let has_successor = |volume: &CopyVolume| {
         copies.iter().any(|copy| {
-            copy.in_place() == Some(volume)
+            copy.live_data_volume() == Some(volume)
                 && copy.cluster != cluster
                 && copy.position.is_some_and(|position| position.term > 1)
         })

@@ -20,7 +20,7 @@ fn copy(location: Location, cluster: ClusterId, term: u64, index: u64) -> KnownC
         member: None,
         position: Some(LogPosition { term, index }),
         used_at_ms: None,
-        members: None,
+        member_count: None,
     }
 }
 
@@ -42,7 +42,7 @@ fn used_at(ms: u64, copy: KnownCopy) -> KnownCopy {
 /// Asserts that the copies are ranked in the order of `newest_first`, whether they are passed in
 /// that order or in reverse, and returns the ranking.
 #[track_caller]
-fn ranked(newest_first: &[KnownCopy], history: &[ClusterId]) -> Ranking {
+fn assert_ranking(newest_first: &[KnownCopy], history: &[ClusterId]) -> Ranking {
     let reversed = newest_first.iter().rev().cloned().collect();
     assert_eq!(Ranking::new(reversed, history).copies, newest_first);
     let ranking = Ranking::new(newest_first.to_vec(), history);
@@ -52,7 +52,7 @@ fn ranked(newest_first: &[KnownCopy], history: &[ClusterId]) -> Ranking {
 
 #[test]
 fn within_a_cluster_the_last_entry_decides() {
-    ranked(
+    assert_ranking(
         &[
             in_place(2, OLD, 3, 10),
             in_place(0, OLD, 2, 30),
@@ -62,9 +62,9 @@ fn within_a_cluster_the_last_entry_decides() {
     );
     // A backup ranks first if it has a later term or a higher index. In a tie the volume ranks
     // first, since a reseed from it does not have to read a backup archive.
-    ranked(&[backup(OLD, 3, 10), in_place(0, OLD, 2, 30)], &[OLD]);
-    ranked(&[backup(OLD, 0, 31), in_place(0, OLD, 2, 30)], &[OLD]);
-    ranked(&[in_place(0, OLD, 2, 30), backup(OLD, 2, 30)], &[OLD]);
+    assert_ranking(&[backup(OLD, 3, 10), in_place(0, OLD, 2, 30)], &[OLD]);
+    assert_ranking(&[backup(OLD, 0, 31), in_place(0, OLD, 2, 30)], &[OLD]);
+    assert_ranking(&[in_place(0, OLD, 2, 30), backup(OLD, 2, 30)], &[OLD]);
 }
 
 #[test]
@@ -72,17 +72,18 @@ fn between_clusters_positions_mean_nothing() {
     let (short, long) = (in_place(0, NEW, 2, 5), in_place(1, OLD, 9, 900));
 
     let late_clock = used_at(99, long.clone());
-    let by_history = ranked(&[short.clone(), late_clock.clone()], &[OLD, NEW]);
+    let by_history = assert_ranking(&[short.clone(), late_clock.clone()], &[OLD, NEW]);
     assert!(!by_history.relies_on_host_clocks());
 
     let kept = copy(Location::SetAside(volume(0)), OLD, 9, 800);
-    let by_kept_data = ranked(&[used_at(1, short.clone()), late_clock, kept], &[]);
+    let by_kept_data =
+        assert_ranking(&[used_at(1, short.clone()), late_clock, kept], &[]);
     assert!(!by_kept_data.relies_on_host_clocks());
 
-    let by_clocks = ranked(&[used_at(2, short), used_at(1, long.clone())], &[]);
+    let by_clocks = assert_ranking(&[used_at(2, short), used_at(1, long.clone())], &[]);
     assert!(by_clocks.relies_on_host_clocks());
 
-    ranked(&[used_at(2, backup(NEW, 2, 5)), used_at(1, long)], &[]);
+    assert_ranking(&[used_at(2, backup(NEW, 2, 5)), used_at(1, long)], &[]);
 }
 
 #[test]

@@ -70,7 +70,7 @@ pub(crate) fn disarm(draft: &mut Draft<'_>, alarms: Vec<Alarm>) {
     let is_disarm = |effect: &Effect| matches!(effect, Effect::Disarm { .. });
     let is_in_flight =
         draft.model.is_in_flight(is_disarm) || draft.effects.iter().any(is_disarm);
-    if draft.backs_off(Call::Disarm).is_some() {
+    if draft.backs_off(Call::DisarmAlarm).is_some() {
         return;
     }
     if let Some(alarm) = alarms.into_iter().next().filter(|_| !is_in_flight) {

@@ -3,7 +3,7 @@
 
 use etcd_launch::{MemberId, SlotName};
 
-use crate::health::expiry::Source;
+use crate::health::expiry::ObservationKind;
 use crate::health::{planned, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -21,7 +21,7 @@ pub(super) fn current_with_time(
     pod: SlotName,
 ) -> Option<(Timestamp, &MemberAnswer)> {
     let probe = model.seen(pod).last_probe()?;
-    if Source::Probe.has_expired(model.clock.since(probe.at)) {
+    if ObservationKind::Probe.has_expired(model.clock.since(probe.at)) {
         return None;
     }
     Some((probe.at, probe.answer.as_ref().ok()?))
@@ -60,7 +60,7 @@ pub(crate) fn validate(model: &mut Model, pod: SlotName, probe: &mut Probe) {
     });
     if let Some(history) = model.history_mut(pod) {
         history.other_cluster_answers = error.is_some();
-        history.has_new_list = has_new_list;
+        history.has_member_list_changed = has_new_list;
     }
     if let Some(error) = error {
         probe.answer = Err(error.into());
@@ -78,7 +78,7 @@ fn have_same_members(one: &MemberAnswer, other: &MemberAnswer) -> bool {
     one.eq(other)
 }
 
-fn lists(answer: &MemberAnswer, member_id: MemberId) -> bool {
+fn lists_member(answer: &MemberAnswer, member_id: MemberId) -> bool {
     answer
         .members
         .iter()
@@ -87,20 +87,24 @@ fn lists(answer: &MemberAnswer, member_id: MemberId) -> bool {
 
 /// Whether a second probe response confirms the member list in `answer`: either another member's
 /// response, or this member's previous response.
-pub(super) fn is_repeated(model: &Model, pod: SlotName, answer: &MemberAnswer) -> bool {
-    !model.history(pod).has_new_list
+pub(super) fn is_member_list_confirmed(
+    model: &Model,
+    pod: SlotName,
+    answer: &MemberAnswer,
+) -> bool {
+    !model.history(pod).has_member_list_changed
         || all(model)
             .any(|(other, second)| other != pod && have_same_members(answer, second))
 }
 
 /// Returns the pods whose members are missing from the member list in `answer`, although the
 /// scheduler is not removing them.
-fn unlisted(model: &Model, answer: &MemberAnswer) -> Vec<SlotName> {
+fn unlisted_pods(model: &Model, answer: &MemberAnswer) -> Vec<SlotName> {
     let slots = model.state.slots().iter();
     let missing = slots.filter(|(pod, slot)| {
         slot.membership()
             .enrolled()
-            .is_some_and(|own| !lists(answer, own.member_id))
+            .is_some_and(|own| !lists_member(answer, own.member_id))
             && !planned::is_being_removed(model, *pod)
     });
     missing.map(|(pod, _)| pod).collect()
@@ -118,7 +122,7 @@ fn is_majority(model: &Model, pods: &[SlotName]) -> bool {
 /// lacks a majority of the voters, each missing member is disputed until it has been seen not to
 /// serve.
 fn disputed_pods(model: &Assessment<'_>, answer: &MemberAnswer) -> Vec<SlotName> {
-    let mut pods = unlisted(model, answer);
+    let mut pods = unlisted_pods(model, answer);
     let needs_proof = !pods.is_empty() && is_majority(model, &pods);
     pods.retain(|pod| {
         let finding = model.finding(*pod);
@@ -132,7 +136,7 @@ fn disputed_pods(model: &Assessment<'_>, answer: &MemberAnswer) -> Vec<SlotName>
 pub(super) fn has_credible_list(model: &Assessment<'_>, answer: &MemberAnswer) -> bool {
     let cluster = model.state.cluster().incarnation();
     cluster.is_some_and(|cluster| cluster.cluster_id == answer.cluster_id)
-        && lists(answer, answer.member_id)
+        && lists_member(answer, answer.member_id)
         && disputed_pods(model, answer).is_empty()
 }
 
@@ -148,7 +152,7 @@ pub(crate) fn disputed_majority(
                 && !model.state.cluster().is_identity_unknown()
         })?;
         let disputed = disputed_pods(model, answer);
-        (!disputed.is_empty() && is_majority(model, &unlisted(model, answer)))
+        (!disputed.is_empty() && is_majority(model, &unlisted_pods(model, answer)))
             .then_some((source, disputed))
     })
 }

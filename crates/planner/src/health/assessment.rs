@@ -29,7 +29,7 @@ pub fn assess(model: &Model) -> Assessment<'_> {
 fn health(model: &Model, pod: SlotName, slot: &Slot) -> MemberHealth {
     let table = WitnessTable::of(model, pod);
     let finding = finding::derive(&table);
-    let status = member_status::of_finding(model, pod, finding);
+    let status = member_status::from_finding(model, pod, finding);
     let is_unprobed = finding::awaits_first_probe(&table, finding);
     // An etcd may well serve although Mesos does not reach its agent.
     let is_unreachable = model.is_unreachable(pod) && !is_unprobed;
@@ -42,8 +42,11 @@ fn health(model: &Model, pod: SlotName, slot: &Slot) -> MemberHealth {
         && !model.is_unreachable(pod)
         && (model.history(pod).stopping_since.is_some_and(is_late)
             || planned::is_stop_overdue(model, pod));
-    let has_lasting_fault = status.has_failed_for(member_status::DOWN_AFTER, model.clock)
-        || status.is_fault() && slot.is_to_be_replaced() && has_waited(model, pod);
+    let has_lasting_fault = status
+        .has_failed_for(member_status::DOWN_TIMEOUT, model.clock)
+        || status.is_fault()
+            && slot.is_to_be_replaced()
+            && has_exceeded_stability_timeout(model, pod);
     // A member in a planned restart does not count as down while it has no task. Otherwise a
     // replacement would remove it between its two tasks, before its successor has joined.
     let is_clearly_down = is_unreachable
@@ -64,7 +67,7 @@ fn health(model: &Model, pod: SlotName, slot: &Slot) -> MemberHealth {
     }
 }
 
-fn has_waited(model: &Model, pod: SlotName) -> bool {
+fn has_exceeded_stability_timeout(model: &Model, pod: SlotName) -> bool {
     let wait = model.waits.get(&pod.into());
     wait.is_some_and(|wait| wait.elapsed.values().sum::<Duration>() >= STABILITY_TIMEOUT)
 }

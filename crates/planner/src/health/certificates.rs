@@ -22,7 +22,7 @@ pub(crate) fn has_expired(model: &Model, pod: SlotName) -> bool {
 
 /// Returns the error that the pod's executor has found in the pre-issued certificate files, if any.
 pub(crate) fn file_error(model: &Model, pod: SlotName) -> Option<&CertificateError> {
-    let (_, report) = links::report(model, pod)?;
+    let (_, report) = links::health_report(model, pod)?;
     report.diagnostics.certificate_error.as_ref()
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn unusable_files(model: &Model, pod: SlotName) -> Option<&Certificat
 
 /// Returns the first running voter if every running voter has an expired or unusable certificate,
 /// so that clients can connect to none of them.
-pub(crate) fn rejected_on_all(model: &Model) -> Option<SlotName> {
+pub(crate) fn first_voter_if_all_unusable(model: &Model) -> Option<SlotName> {
     let mut running = quorum::voters(&model.state);
     running.retain(|pod| !model.is_unreachable(*pod) && model.runs(*pod));
     let is_rejected = |pod: &SlotName| {

@@ -12,8 +12,8 @@ use crate::waiting::ClockSkew;
 
 /// Returns the time on the pod's host in its executor's last report, and the scheduler's time when
 /// that report arrived.
-fn readings(model: &Model, pod: SlotName) -> Option<(Timestamp, Timestamp)> {
-    let (received, report) = model.seen(pod).health.as_ref()?;
+fn clock_readings(model: &Model, pod: SlotName) -> Option<(Timestamp, Timestamp)> {
+    let (received, report) = model.seen(pod).health_report.as_ref()?;
     Some((
         Timestamp(report.diagnostics.clock_ms?),
         model.to_calendar(*received),
@@ -27,14 +27,14 @@ pub(crate) fn is_in_future_on_host(
     pod: SlotName,
     time: Timestamp,
 ) -> bool {
-    readings(model, pod)
+    clock_readings(model, pod)
         .is_some_and(|(host_time, _)| time.since(host_time) > MAX_CLOCK_SKEW)
 }
 
 /// Returns the skew between the scheduler's clock and that of the pod's host, or `None` if it is
 /// within the tolerance or unknown.
 pub(crate) fn skew(model: &Model, pod: SlotName) -> Option<ClockSkew> {
-    let (host_time, scheduler_time) = readings(model, pod)?;
+    let (host_time, scheduler_time) = clock_readings(model, pod)?;
     let difference = Duration::from_millis(scheduler_time.0.abs_diff(host_time.0));
     if difference <= MAX_CLOCK_SKEW {
         return None;
@@ -47,5 +47,5 @@ pub(crate) fn skew(model: &Model, pod: SlotName) -> Option<ClockSkew> {
 
 /// Whether the executor of a pod has reported the time on its host.
 pub(crate) fn is_reported(model: &Model, pod: SlotName) -> bool {
-    readings(model, pod).is_some()
+    clock_readings(model, pod).is_some()
 }

@@ -12,7 +12,7 @@ use crate::model::Model;
 /// The kinds of observations that expire. A Mesos task status is not among them: Mesos reports only
 /// changes, so a status is valid until the next one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Source {
+pub(crate) enum ObservationKind {
     Probe,
     /// A successful read by an executor from its own member.
     ExecutorRead,
@@ -25,7 +25,7 @@ pub(crate) enum Source {
     AgentList,
 }
 
-impl Source {
+impl ObservationKind {
     pub(crate) const fn lifetime(self) -> Duration {
         match self {
             // Members are probed every second or two, so at least five probes have failed within
@@ -68,6 +68,6 @@ impl AnswerAge {
     /// Whether the probe response has expired once `elapsed` has passed since the planner pass.
     #[must_use]
     pub fn has_expired_after(self, elapsed: Duration) -> bool {
-        Source::Probe.has_expired(self.0.saturating_add(elapsed))
+        ObservationKind::Probe.has_expired(self.0.saturating_add(elapsed))
     }
 }

@@ -45,33 +45,33 @@ use super::witness_table::{
     ExecutorAnswer, MesosAnswer, PeersAnswer, ProbeAnswer, WitnessTable,
 };
 use crate::model::finding::{
-    Finding, HealthUncertainty, ProbeResult, Reason, Standing, StopReason, WitnessKind,
+    Finding, HealthUncertainty, Liveness, ProbeResult, Reason, StopReason, WitnessKind,
 };
 use crate::model::member_status::Symptom;
 
 /// How long a member has to respond after its agent becomes reachable again, before it can count as
 /// down.
-pub(super) const RETURN_GRACE: Duration = Duration::from_secs(10);
+pub(super) const AGENT_RETURN_GRACE: Duration = Duration::from_secs(10);
 
 /// Applies the two decision tables of the module documentation to one member's witnesses.
 pub(super) fn derive(table: &WitnessTable) -> Finding {
     let mut finding = Finding {
         reason: reason(table),
-        standing: Standing::Unconfirmed(HealthUncertainty::NoWitness),
+        liveness: Liveness::Unconfirmed(HealthUncertainty::NoWitness),
         probe: probe_result(table),
-        fails_executor: table
+        has_executor_read_failed: table
             .executor()
             .is_some_and(|answer| answer != ExecutorAnswer::Served),
-        since: table.since,
+        since: table.unavailable_since,
     };
-    finding.standing = standing(table, finding);
+    finding.liveness = standing(table, finding);
     finding
 }
 
 /// Whether the member's health is still unknown because its first probe is pending. Any decision
 /// that depends on its health has to wait.
 pub(super) fn awaits_first_probe(table: &WitnessTable, finding: Finding) -> bool {
-    table.probe() == Some(ProbeAnswer::Due) && !finding.is_ruled_out()
+    table.probe() == Some(ProbeAnswer::Due) && !finding.is_known_not_serving()
 }
 
 fn probe_result(table: &WitnessTable) -> ProbeResult {
@@ -109,59 +109,59 @@ fn reason(table: &WitnessTable) -> Reason {
     }
 }
 
-fn standing(table: &WitnessTable, finding: Finding) -> Standing {
+fn standing(table: &WitnessTable, finding: Finding) -> Liveness {
     let ruled_out_by = match finding.reason {
         Reason::ServesScheduler | Reason::RejectsScheduler => {
-            return Standing::Up(WitnessKind::Probe);
+            return Liveness::Up(WitnessKind::Probe);
         }
-        Reason::ServesExecutor => return Standing::Up(WitnessKind::Executor),
+        Reason::ServesExecutor => return Liveness::Up(WitnessKind::Executor),
         Reason::Stopped(StopReason::NotRunning) if table.is_agent_unregistered() => {
-            return Standing::Unconfirmed(HealthUncertainty::AgentUnregistered);
+            return Liveness::Unconfirmed(HealthUncertainty::AgentUnregistered);
         }
-        Reason::Stopped(_) => return Standing::Down(WitnessKind::Mesos),
+        Reason::Stopped(_) => return Liveness::Down(WitnessKind::Mesos),
         Reason::AnswersWithoutQuorum => Some(WitnessKind::Probe),
         Reason::Unresponsive => Some(WitnessKind::Executor),
         Reason::NotStarted => Some(WitnessKind::Mesos),
         Reason::AgentUnreachable | Reason::Silent => None,
     };
     if table.peers() == Some(PeersAnswer::FollowAsLeader) {
-        return Standing::Up(WitnessKind::Peers);
+        return Liveness::Up(WitnessKind::Peers);
     }
     if table.has_served_without_gap() {
-        return Standing::Up(WitnessKind::Executor);
+        return Liveness::Up(WitnessKind::Executor);
     }
     if table.is_agent_unregistered() {
-        return Standing::Unconfirmed(HealthUncertainty::AgentUnregistered);
+        return Liveness::Unconfirmed(HealthUncertainty::AgentUnregistered);
     }
     if table
         .agent_returned_ago
-        .is_some_and(|age| age < RETURN_GRACE)
+        .is_some_and(|age| age < AGENT_RETURN_GRACE)
     {
-        return Standing::Unconfirmed(HealthUncertainty::AgentReturned);
+        return Liveness::Unconfirmed(HealthUncertainty::AgentReturned);
     }
     if awaits_first_probe(table, finding) {
-        return Standing::Unconfirmed(HealthUncertainty::NotProbedYet);
+        return Liveness::Unconfirmed(HealthUncertainty::NotProbedYet);
     }
     if let Some(witness) = ruled_out_by {
-        return Standing::Down(witness);
+        return Liveness::Down(witness);
     }
     match (table.executor(), table.peers(), table.mesos()) {
         (Some(ExecutorAnswer::Failed | ExecutorAnswer::FailedAndIdle), _, _) => {
-            Standing::Down(WitnessKind::Executor)
+            Liveness::Down(WitnessKind::Executor)
         }
         (_, Some(PeersAnswer::CannotReachMember), _) => {
-            Standing::Down(WitnessKind::Peers)
+            Liveness::Down(WitnessKind::Peers)
         }
         (_, Some(PeersAnswer::Connected), _) => {
-            Standing::Unconfirmed(HealthUncertainty::PeersConnected)
+            Liveness::Unconfirmed(HealthUncertainty::PeersConnected)
         }
         (_, Some(PeersAnswer::LinksOpen), _) => {
-            Standing::Unconfirmed(HealthUncertainty::NoWitness)
+            Liveness::Unconfirmed(HealthUncertainty::NoWitness)
         }
         (_, _, Some(MesosAnswer::Unreachable { is_credible: true })) => {
-            Standing::Down(WitnessKind::Mesos)
+            Liveness::Down(WitnessKind::Mesos)
         }
-        _ => Standing::Unconfirmed(HealthUncertainty::NoWitness),
+        _ => Liveness::Unconfirmed(HealthUncertainty::NoWitness),
     }
 }
 

@@ -14,7 +14,7 @@ use crate::model::assessment::{Assessment, MemberHealth};
 use crate::model::evidence::ClientCheckError;
 use crate::model::interruptions::Interruptions;
 use crate::model::member_status::PlannedWork;
-use crate::model::member_status::{Gap, MemberStatus};
+use crate::model::member_status::{MemberStatus, ObservationGap};
 use crate::model::observed::Probe;
 use crate::model::seen::SlotObservations;
 use crate::model::state::{EndKind, PersistedState, Slot};
@@ -23,7 +23,7 @@ use crate::model::{Model, interruptions};
 use crate::reconcile::draft::Draft;
 
 /// Two crashes count as part of the same crash series if they are less than this far apart.
-pub(crate) const CRASH_SERIES_ENDS_AFTER: Duration = Duration::from_secs(300);
+pub(crate) const CRASH_SERIES_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// How long it may take until every member has seen a leadership transfer that the scheduler
 /// requested. A new term within this time is not counted as an unplanned election.
@@ -40,8 +40,9 @@ pub(crate) fn record_probe(model: &mut Model, pod: SlotName, probe: Probe) {
     track_since(&mut seen.probes.answering_since, answer.is_some(), at);
     track_since(&mut seen.probes.silent_since, answer.is_none(), at);
     if let Some(in_use) = answer.map(|answer| answer.db_size_in_use_bytes) {
-        seen.in_use.take_if(|(previous, _)| *previous != in_use);
-        seen.in_use.get_or_insert((in_use, at));
+        seen.db_bytes_in_use
+            .take_if(|(previous, _)| *previous != in_use);
+        seen.db_bytes_in_use.get_or_insert((in_use, at));
     }
     let previous_answer = seen
         .probes
@@ -57,7 +58,7 @@ pub(crate) fn record_probe(model: &mut Model, pod: SlotName, probe: Probe) {
     record_status(model, pod, status, at);
     // On a busy machine some answers arrive too late, so a briefly missed probe does not reset
     // `healthy_since`.
-    if status.gap() != Some(Gap::MissedProbe) {
+    if status.gap() != Some(ObservationGap::MissedProbe) {
         model.update_seen(pod, |seen| {
             track_since(&mut seen.probes.healthy_since, status.is_serving(), at)
         });
@@ -143,9 +144,9 @@ pub(crate) fn record_client_check(
             // the while. Otherwise the read has only waited for the member to start, or for the end
             // of an outage that is already known.
             let since = now.minus(duration);
-            if history.served_in.is_some()
+            if history.last_served_generation.is_some()
                 && history.unavailable_since.is_none()
-                && history.excused_at < Some(since)
+                && history.last_explained_at < Some(since)
             {
                 history.interruptions.record(Some(since), now);
             }
@@ -163,14 +164,14 @@ pub(crate) fn record_client_check(
 pub(crate) fn record_pause(model: &mut Model, since: Timestamp) {
     let now = model.clock;
     let pauses = &mut model.observed.host.pauses;
-    pauses.retain(|pause| now.since(pause.end) <= interruptions::WINDOW);
+    pauses.retain(|pause| now.since(pause.end) <= interruptions::INTERRUPTION_WINDOW);
     pauses.push(since..now);
     for seen in model.observed.slots.values_mut() {
         seen.probes.last = None;
         let history = &mut seen.history;
         history.interruptions.record(None, since);
         history.counted_downtime.stop(since);
-        (history.excused_at, history.stalled_since) = (Some(now), None);
+        (history.last_explained_at, history.stalled_since) = (Some(now), None);
     }
 }
 
@@ -196,9 +197,9 @@ pub(crate) fn record_announced_restart(model: &mut Model, pod: SlotName) {
     let restarts = &mut history.restarts;
     if restarts
         .last_at
-        .is_some_and(|last| now.since(last) >= CRASH_SERIES_ENDS_AFTER)
+        .is_some_and(|last| now.since(last) >= CRASH_SERIES_TIMEOUT)
     {
-        restarts.in_series = 0;
+        restarts.crashes_in_series = 0;
     }
     restarts.count += 1;
     restarts.last_at = Some(now);
@@ -232,7 +233,7 @@ pub(crate) fn record_task_end(
         // A requested stop ends the crash series, since the restart or update was the operator's
         // response to the crashes.
         if kind == EndKind::Asked {
-            history.restarts.in_series = 0;
+            history.restarts.crashes_in_series = 0;
         }
     }
 }
@@ -247,7 +248,7 @@ fn is_start_abandoned(model: &Model, pod: SlotName) -> bool {
         return false;
     };
     let is_own_launch = model.started.is_some_and(|started| started < launch.issued);
-    let has_served = model.history(pod).served_in == Some(launch.generation);
+    let has_served = model.history(pod).last_served_generation == Some(launch.generation);
     slot.votes() && !launch.paused && is_own_launch && !has_served
 }
 
@@ -264,9 +265,9 @@ fn record_crash(model: &mut Model, pod: SlotName, reason: &str) {
     let restarts = &mut history.restarts;
     let is_in_series = restarts
         .last_at
-        .is_some_and(|last| now.since(last) < CRASH_SERIES_ENDS_AFTER);
-    restarts.in_series = if is_in_series {
-        restarts.in_series + 1
+        .is_some_and(|last| now.since(last) < CRASH_SERIES_TIMEOUT);
+    restarts.crashes_in_series = if is_in_series {
+        restarts.crashes_in_series + 1
     } else {
         1
     };
@@ -304,7 +305,10 @@ pub(crate) fn record_member_list(model: &mut Model, next: &PersistedState) {
     let member_ids = |state: &PersistedState| -> BTreeSet<MemberId> {
         let slots = state.slots().values();
         let managed = slots.filter_map(|slot| slot.membership().member_id());
-        let unmanaged = state.unmanaged().iter().map(|member| member.member_id);
+        let unmanaged = state
+            .unmanaged_members()
+            .iter()
+            .map(|member| member.member_id);
         managed.chain(unmanaged).collect()
     };
     if member_ids(&model.state) != member_ids(next) {
@@ -356,7 +360,7 @@ pub(crate) fn record_pass(model: &mut Model) {
 /// that time counted, the scheduler could remove all other members as soon as the first one
 /// answered again.
 pub(crate) fn counts_for_replacement(model: &Assessment<'_>, pod: SlotName) -> bool {
-    model.is_witnessed_down(pod)
+    model.is_confirmed_down(pod)
         && quorum::count_without(model, &model.state, pod).is_majority()
 }
 
@@ -394,20 +398,22 @@ fn record_status(model: &mut Model, pod: SlotName, status: MemberStatus, at: Tim
     let Some(history) = model.history_mut(pod) else {
         return;
     };
-    let is_unobserved = status.gap().is_some_and(|gap| gap != Gap::NotProbedYet);
-    let is_interruption =
-        status.is_fault() || is_unobserved && history.served_in == generation;
+    let is_unobserved = status
+        .gap()
+        .is_some_and(|gap| gap != ObservationGap::NotProbedYet);
+    let is_interruption = status.is_fault()
+        || is_unobserved && history.last_served_generation == generation;
     history
         .interruptions
         .record(is_interruption.then_some(at), now);
     track_since(&mut history.stopping_since, is_stopping, now);
     if status.is_serving() {
-        (history.unavailable_since, history.served_in) = (None, generation);
+        (history.unavailable_since, history.last_served_generation) = (None, generation);
         return;
     }
     history.unavailable_since.get_or_insert(now);
     if let MemberStatus::OutOfService { .. } = status {
-        history.excused_at = Some(now);
+        history.last_explained_at = Some(now);
     }
     // During bootstrap the initial members wait for each other, so the wait counts as startup
     // progress.
@@ -439,7 +445,7 @@ pub(crate) fn record_downtime(draft: &mut Draft<'_>) {
             && !is_starting_after_shutdown
             && !model.finding(pod).is_up()
             && defragmenting::busy(model, &draft.state, now) != Some(pod);
-        let is_down = model.health(pod).is_down && model.is_witnessed_down(pod);
+        let is_down = model.health(pod).is_down && model.is_confirmed_down(pod);
         if !counts_as_downtime || is_down && !planned::was_never_sent(slot) {
             draft.slot_mut(pod).track_downtime(counts_as_downtime, now);
         }

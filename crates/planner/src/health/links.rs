@@ -9,7 +9,7 @@ use std::time::Duration;
 use etcd_launch::health::{HealthReport, LinkState};
 use etcd_launch::{MemberId, SlotName};
 
-use crate::health::expiry::Source;
+use crate::health::expiry::ObservationKind;
 use crate::health::planned;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -22,14 +22,18 @@ const RECONNECT_GRACE: Duration = Duration::from_secs(5);
 
 /// Returns the latest health report of a pod's executor and its time of arrival, or `None` if there
 /// is no report or it has expired.
-pub(crate) fn report(model: &Model, pod: SlotName) -> Option<(Timestamp, &HealthReport)> {
-    let (at, report) = model.seen(pod).health.as_ref()?;
-    (!Source::HealthReport.has_expired(model.clock.since(*at))).then_some((*at, report))
+pub(crate) fn health_report(
+    model: &Model,
+    pod: SlotName,
+) -> Option<(Timestamp, &HealthReport)> {
+    let (at, report) = model.seen(pod).health_report.as_ref()?;
+    (!ObservationKind::HealthReport.has_expired(model.clock.since(*at)))
+        .then_some((*at, report))
 }
 
 /// Records the time of loss for each link from `from` that is down in the `new` report and was up
 /// in the previous report.
-pub(crate) fn note_losses(model: &mut Model, from: SlotName, new: &HealthReport) {
+pub(crate) fn record_link_losses(model: &mut Model, from: SlotName, new: &HealthReport) {
     let down = new
         .links
         .outgoing
@@ -43,7 +47,7 @@ pub(crate) fn note_losses(model: &mut Model, from: SlotName, new: &HealthReport)
     model
         .observed
         .links_lost
-        .retain(|_, at| !Source::HealthReport.has_expired(now.since(*at)));
+        .retain(|_, at| !ObservationKind::HealthReport.has_expired(now.since(*at)));
     model
         .observed
         .links_lost
@@ -70,7 +74,7 @@ fn has_outlived_link(model: &Model, from: SlotName, to: SlotName) -> bool {
         .seen(to)
         .last_probe()
         .filter(|probe| probe.answer.is_ok());
-    let reported = report(model, to).map(|(at, _)| at);
+    let reported = health_report(model, to).map(|(at, _)| at);
     let last_sign_of_life = reported.max(answered.map(|probe| probe.at));
     last_sign_of_life.is_some_and(|at| at.since(*lost_at) >= Duration::from_secs(1))
 }
@@ -80,19 +84,19 @@ fn has_outlived_link(model: &Model, from: SlotName, to: SlotName) -> bool {
 pub(crate) fn is_data_deleted(model: &Model, pod: SlotName) -> bool {
     model
         .seen(pod)
-        .health
+        .health_report
         .as_ref()
         .is_some_and(|(_, report)| report.is_data_deleted)
 }
 
 pub(crate) fn is_up(model: &Model, from: SlotName, to: MemberId) -> bool {
-    report(model, from)
+    health_report(model, from)
         .is_some_and(|(_, report)| report.links.outgoing.get(&to) == Some(&LinkState::Up))
 }
 
 /// Whether the executor of `from` reports that member `to` does not answer its etcd's heartbeats.
 pub(crate) fn is_silent(model: &Model, from: SlotName, to: MemberId) -> bool {
-    report(model, from)
+    health_report(model, from)
         .is_some_and(|(_, report)| report.diagnostics.silent_peers.contains(&to))
 }
 
@@ -104,7 +108,7 @@ fn link_state(
     to: SlotName,
     since: Timestamp,
 ) -> Option<&LinkState> {
-    let (_, report) = report(model, from).filter(|(at, _)| *at >= since)?;
+    let (_, report) = health_report(model, from).filter(|(at, _)| *at >= since)?;
     report
         .links
         .outgoing
@@ -128,8 +132,8 @@ pub(crate) fn are_partitioned(model: &Model, one: SlotName, other: SlotName) -> 
 
 /// Whether the pod's executor is up to date with its periodic health reports.
 pub(crate) fn is_reporting(model: &Model, pod: SlotName) -> bool {
-    report(model, pod).is_some_and(|(at, _)| {
-        !Source::ExecutorHeartbeat.has_expired(model.clock.since(at))
+    health_report(model, pod).is_some_and(|(at, _)| {
+        !ObservationKind::ExecutorHeartbeat.has_expired(model.clock.since(at))
     })
 }
 
@@ -139,7 +143,7 @@ pub(crate) fn served_executor_during(
     model: &Model,
     pod: SlotName,
 ) -> Option<Range<Timestamp>> {
-    let (reported_at, report) = report(model, pod)?;
+    let (reported_at, report) = health_report(model, pod)?;
     if !is_reporting(model, pod) {
         return None;
     }
@@ -182,19 +186,19 @@ fn failed_link(
     }
     let peer_url = slot.membership().enrolled()?.peer_url.clone();
     let rejected =
-        report(model, to).and_then(|(_, report)| report.links.rejected.clone());
+        health_report(model, to).and_then(|(_, report)| report.links.rejected.clone());
     Some(LinkFailure {
         from,
         to,
         peer_url,
         error: error.to_owned(),
-        rejected,
+        last_rejected_connection: rejected,
     })
 }
 
 /// Returns the links that are down although both members run, and neither is being stopped or
 /// removed.
-pub(crate) fn failed(model: &Assessment<'_>) -> impl Iterator<Item = LinkFailure> {
+pub(crate) fn failed_links(model: &Assessment<'_>) -> impl Iterator<Item = LinkFailure> {
     let slots = model.state.slots();
     let pods = move || {
         slots
@@ -206,7 +210,7 @@ pub(crate) fn failed(model: &Assessment<'_>) -> impl Iterator<Item = LinkFailure
             })
             .map(|(pod, _)| pod)
     };
-    let sources = pods().filter(|pod| report(model, *pod).is_some());
+    let sources = pods().filter(|pod| health_report(model, *pod).is_some());
     sources
         .flat_map(move |from| pods().filter_map(move |to| failed_link(model, from, to)))
 }
@@ -225,9 +229,9 @@ pub(crate) fn unconfirmed_link_cause(
     let from = others.find(|from| {
         let seen = model.seen(*from);
         let is_overdue =
-            |since| Source::HealthReport.has_expired(model.clock.since(since));
-        let is_old_executor =
-            seen.health.is_none() && seen.answering_since().is_some_and(is_overdue);
+            |since| ObservationKind::HealthReport.has_expired(model.clock.since(since));
+        let is_old_executor = seen.health_report.is_none()
+            && seen.answering_since().is_some_and(is_overdue);
         !is_old_executor
             && link_state(model, *from, to, launched_at) != Some(&LinkState::Up)
     })?;

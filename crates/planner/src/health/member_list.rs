@@ -46,7 +46,7 @@ pub(crate) fn member_list<'m>(model: &'m Assessment<'_>) -> Option<MemberList<'m
             answer.linearizable && answers::has_credible_list(model, answer)
         })
         .max_by_key(|(_, _, answer)| (answer.raft_applied_index, answer.member_id))?;
-    let is_repeated = answers::is_repeated(model, index, answer);
+    let is_repeated = answers::is_member_list_confirmed(model, index, answer);
     Some(MemberList {
         members: &answer.members,
         is_repeated,

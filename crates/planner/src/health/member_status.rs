@@ -12,7 +12,7 @@ use crate::health::witness_table::WitnessTable;
 use crate::health::{alarms, answers, finding, member_list, planned, quorum};
 use crate::model::Model;
 use crate::model::finding::{Finding, ProbeResult, Reason};
-use crate::model::member_status::{Gap, MemberStatus, PlannedWork, Symptom};
+use crate::model::member_status::{MemberStatus, ObservationGap, PlannedWork, Symptom};
 use crate::model::observed::MemberAnswer;
 use crate::model::state::Slot;
 use crate::model::time::Timestamp;
@@ -30,15 +30,19 @@ const ELECTION_GRACE: Duration = Duration::from_secs(8);
 pub const FIRST_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// After a fault has lasted this long, a replacement or restart no longer waits for the member to return.
-pub(crate) const DOWN_AFTER: Duration = Duration::from_secs(10);
+pub(crate) const DOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the current status of the pod's member.
 #[must_use]
 pub fn of(model: &Model, pod: SlotName) -> MemberStatus {
-    of_finding(model, pod, finding::derive(&WitnessTable::of(model, pod)))
+    from_finding(model, pod, finding::derive(&WitnessTable::of(model, pod)))
 }
 
-pub(super) fn of_finding(model: &Model, pod: SlotName, finding: Finding) -> MemberStatus {
+pub(super) fn from_finding(
+    model: &Model,
+    pod: SlotName,
+    finding: Finding,
+) -> MemberStatus {
     let Some(slot) = model.state.slots().get(pod) else {
         return MemberStatus::ABSENT;
     };
@@ -47,7 +51,7 @@ pub(super) fn of_finding(model: &Model, pod: SlotName, finding: Finding) -> Memb
     }
     let since = finding.since;
     let since = slot.down_since().map_or(since, |down| down.min(since));
-    match planned::operation(model, pod, slot) {
+    match planned::planned_work(model, pod, slot) {
         Some(
             operation @ (PlannedWork::Bootstrap
             | PlannedWork::Pause
@@ -94,7 +98,7 @@ pub(super) fn symptom_of_answer(
         Some(Symptom::Corrupt)
     } else if answer.leader.is_none() {
         Some(Symptom::NoLeader)
-    } else if stalled_for.is_some_and(|stalled| stalled >= DOWN_AFTER) {
+    } else if stalled_for.is_some_and(|stalled| stalled >= DOWN_TIMEOUT) {
         Some(Symptom::AppliesNothing)
     } else if answer.linearizable && !answer.is_learner {
         None
@@ -157,7 +161,7 @@ fn unplanned_status(
     let unobserved = |gap| MemberStatus::Unobserved { gap, since };
     let is_within = |grace| {
         let grace_started_at = history
-            .excused_at
+            .last_explained_at
             .max(history.progress_at)
             .unwrap_or_default();
         let since = finding.since.max(grace_started_at);
@@ -170,7 +174,7 @@ fn unplanned_status(
         return failing(Symptom::NotRunning);
     }
     if probe_symptom.is_none() && model.is_unreachable(pod) {
-        return unobserved(Gap::AgentUnreachable);
+        return unobserved(ObservationGap::AgentUnreachable);
     }
     if slot.is_stop_requested() {
         return failing(Symptom::DoesNotStop);
@@ -179,7 +183,7 @@ fn unplanned_status(
         Some(Symptom::NoLeader | Symptom::NoReads | Symptom::CatchingUp)
             if is_within(ELECTION_GRACE) =>
         {
-            return unobserved(Gap::Election);
+            return unobserved(ObservationGap::Election);
         }
         Some(symptom) => return failing(symptom),
         None => {}
@@ -191,18 +195,18 @@ fn unplanned_status(
         return failing(Symptom::Crashed);
     }
     if !is_probed && is_within(FIRST_PROBE_TIMEOUT) {
-        return unobserved(Gap::NotProbedYet);
+        return unobserved(ObservationGap::NotProbedYet);
     }
     // Only a member that has answered before gets the grace period for a missed probe. A member
     // whose start is overdue has already used up its time.
     let has_answered = matches!(phase, None | Some(Phase::Answering { .. }))
-        || history.served_in == Some(slot.generation());
+        || history.last_served_generation == Some(slot.generation());
     match finding.reason {
-        Reason::RejectsScheduler => unobserved(Gap::NoAnswer),
+        Reason::RejectsScheduler => unobserved(ObservationGap::NoAnswer),
         _ if has_answered && is_within(MISSED_PROBE_GRACE) => {
-            unobserved(Gap::MissedProbe)
+            unobserved(ObservationGap::MissedProbe)
         }
-        _ if !finding.is_ruled_out() => unobserved(Gap::NoAnswer),
+        _ if !finding.is_known_not_serving() => unobserved(ObservationGap::NoAnswer),
         _ => failing(match phase {
             None | Some(Phase::Answering { .. }) => Symptom::NoAnswer,
             Some(Phase::EtcdStarted)

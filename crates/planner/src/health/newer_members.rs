@@ -28,8 +28,8 @@ use crate::model::task_list::LabelledTask;
 
 /// Returns the tasks that show the persisted state to be outdated. Returns none during an
 /// uninstall, which gives up all data anyway and must not be blocked.
-pub(crate) fn tasks(model: &Model) -> impl Iterator<Item = &LabelledTask> {
-    let listed = model.inventory.labels.tasks().iter();
+pub(crate) fn newer_member_tasks(model: &Model) -> impl Iterator<Item = &LabelledTask> {
+    let listed = model.inventory.task_list.tasks().iter();
     listed.filter(|task| {
         model.state.uninstall().is_none()
             && is_suspect(model, task)
@@ -45,7 +45,7 @@ pub(crate) fn awaits_tasks(model: &Model) -> bool {
         !member.name.is_empty() && !knows_member(state, member.member_id)
     };
     state.uninstall().is_none()
-        && state.known_cluster().is_some()
+        && state.formed_cluster_id().is_some()
         && other_clusters::awaits_task_list(model)
         && answers::all(model).any(|(_, answer)| answer.members.iter().any(is_unknown))
 }
@@ -55,7 +55,7 @@ pub(crate) fn awaits_tasks(model: &Model) -> bool {
 #[must_use]
 pub fn is_unknown_member_task(state: &PersistedState, task: &LabelledTask) -> bool {
     let mut launches = state.slots().values().filter_map(|slot| slot.launch());
-    state.known_cluster() == Some(task.cluster_id)
+    state.formed_cluster_id() == Some(task.cluster_id)
         && !launches.any(|launch| launch.task_id == task.task_id)
 }
 
@@ -64,7 +64,7 @@ fn is_suspect(model: &Model, task: &LabelledTask) -> bool {
     let began_before = |time| task.started_ms < model.to_calendar(time).0;
     // A task from before an adoption is not suspect. An adoption does not learn the cluster's
     // former members, whose tasks may reappear when their hosts return.
-    let precedes_adoption = state.adopted().is_some_and(began_before);
+    let precedes_adoption = state.adopted_at().is_some_and(began_before);
     let was_left_behind = state.left_volumes().iter().any(|former| {
         former.placement().reservation_id == task.reservation_id
             && former
@@ -86,12 +86,12 @@ fn is_suspect(model: &Model, task: &LabelledTask) -> bool {
 
 fn shows_newer_member(model: &Model, task: &LabelledTask) -> bool {
     let state = &model.state;
-    if let Some(stop) = state.cluster().stopped()
+    if let Some(stop) = state.cluster().shutdown_if_stopped()
         && task.started_ms > model.to_calendar(stop.since).0
     {
         return true;
     }
-    let task_answer = task.answer.as_ref();
+    let task_answer = task.member_response.as_ref();
     let task_answer = task_answer.filter(|answer| answer.cluster_id == task.cluster_id);
     let is_task_member = |member: &MemberSeen| match task_answer {
         Some(answer) => member.member_id == answer.member_id,

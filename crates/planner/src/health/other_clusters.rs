@@ -37,7 +37,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LaunchHold {
     /// The Mesos master has not listed the tasks yet, so their cluster ID labels are not known.
-    AwaitingList,
+    AwaitingTaskList,
     /// A cluster with this unknown ID has tasks, and may have replaced the cluster in the persisted
     /// state.
     LaterCluster(ClusterId),
@@ -47,19 +47,19 @@ pub(crate) enum LaunchHold {
 /// [`Observation::Tasks`](crate::model::observation::Observation::Tasks).
 #[must_use]
 pub fn needs_task_list(model: &Model) -> bool {
-    let labels = &model.inventory.labels;
+    let labels = &model.inventory.task_list;
     let is_outdated = labels.outdated_since().is_some();
     let is_old = model.clock.since(labels.listed_at) >= REFRESH_INTERVAL;
     let is_due = is_old
         && tasks_of_unknown_clusters(model)
-            .any(|task| task.is_reachable || may_be_later(model, task));
+            .any(|task| task.is_reachable || may_postdate_cluster(model, task));
     if model.session().is_none() {
         return false;
     }
     if awaits_task_list(model) {
         return true;
     }
-    if is_old && newer_members::tasks(model).next().is_some() {
+    if is_old && newer_members::newer_member_tasks(model).next().is_some() {
         return true;
     }
     (is_outdated || is_due) && !quorum::is_confirmed(model)
@@ -68,7 +68,7 @@ pub fn needs_task_list(model: &Model) -> bool {
 /// Whether the task list is outdated, and the scheduler is still waiting for the master to send a
 /// new one.
 pub(crate) fn awaits_task_list(model: &Model) -> bool {
-    let since = model.inventory.labels.outdated_since();
+    let since = model.inventory.task_list.outdated_since();
     since.is_some_and(|since| model.clock.since(since) < TASK_LIST_TIMEOUT)
 }
 
@@ -82,7 +82,7 @@ fn is_state_in_doubt(model: &Assessment<'_>) -> bool {
 
 /// Returns the stray tasks that must not be killed for now, because they belong to clusters that
 /// the persisted state has never known, and that state may be outdated.
-pub(crate) fn spared_tasks<'m>(
+pub(crate) fn protected_stray_tasks<'m>(
     model: &'m Assessment<'_>,
 ) -> impl Iterator<Item = &'m LabelledTask> {
     tasks_of_unknown_clusters(model).filter(|_| is_state_in_doubt(model))
@@ -90,23 +90,25 @@ pub(crate) fn spared_tasks<'m>(
 
 /// Whether a task that belongs to no pod must not be killed. Until the master has listed the tasks,
 /// any stray task may be a voter that is newer than the persisted state.
-pub(crate) fn is_spared(model: &Assessment<'_>, task_id: &TaskId) -> bool {
+pub(crate) fn is_protected_stray_task(model: &Assessment<'_>, task_id: &TaskId) -> bool {
     let may_be_newer_voter = awaits_task_list(model) && model.state.uninstall().is_none();
-    may_be_newer_voter || spared_tasks(model).any(|task| task.task_id == *task_id)
+    may_be_newer_voter
+        || protected_stray_tasks(model).any(|task| task.task_id == *task_id)
 }
 
 pub(crate) fn launch_hold(model: &Assessment<'_>) -> Option<LaunchHold> {
-    let later = spared_tasks(model).filter(|task| may_be_later(model, task));
+    let later =
+        protected_stray_tasks(model).filter(|task| may_postdate_cluster(model, task));
     if let Some(newest) = later.max_by_key(|task| task.started_ms) {
         return Some(LaunchHold::LaterCluster(newest.cluster_id));
     }
     (awaits_task_list(model) && is_state_in_doubt(model))
-        .then_some(LaunchHold::AwaitingList)
+        .then_some(LaunchHold::AwaitingTaskList)
 }
 
 fn tasks_of_unknown_clusters(model: &Model) -> impl Iterator<Item = &LabelledTask> {
     let state = &model.state;
-    model.inventory.labels.tasks().iter().filter(|task| {
+    model.inventory.task_list.tasks().iter().filter(|task| {
         let mut former = state.left_volumes().iter();
         let is_on_former_volume =
             former.any(|former| former.placement().reservation_id == task.reservation_id);
@@ -116,7 +118,7 @@ fn tasks_of_unknown_clusters(model: &Model) -> impl Iterator<Item = &LabelledTas
         let is_accounted_for = is_on_former_volume
             && (state.cluster().is_identity_unknown()
                 || !task.is_reachable
-                || !may_be_later(model, task));
+                || !may_postdate_cluster(model, task));
         !is_accounted_for && !knows_cluster(state, task.cluster_id)
     })
 }
@@ -140,7 +142,7 @@ fn knows_cluster(state: &PersistedState, cluster: ClusterId) -> bool {
 
 /// Whether a task may have been launched after the cluster in the persisted state was chosen. This
 /// compares the clocks of two hosts.
-fn may_be_later(model: &Model, task: &LabelledTask) -> bool {
+fn may_postdate_cluster(model: &Model, task: &LabelledTask) -> bool {
     cluster_chosen_at(&model.state)
         .is_none_or(|chosen| task.started_ms >= model.to_calendar(chosen).0)
 }
@@ -161,5 +163,7 @@ fn cluster_chosen_at(state: &PersistedState) -> Option<Timestamp> {
 /// additional members of its own cluster.
 pub(crate) fn is_state_outdated(model: &Assessment<'_>) -> bool {
     matches!(launch_hold(model), Some(LaunchHold::LaterCluster(_)))
-        || super::newer_members::tasks(model).next().is_some()
+        || super::newer_members::newer_member_tasks(model)
+            .next()
+            .is_some()
 }

@@ -101,18 +101,18 @@ pub(super) fn is_new_cluster(model: &Model) -> bool {
 pub(super) fn is_new_launch(model: &Model, pod: SlotName) -> bool {
     let launch = model.running(pod);
     launch.is_some_and(|launch| {
-        model.history(pod).served_in != Some(launch.generation)
+        model.history(pod).last_served_generation != Some(launch.generation)
             && is_recent(
                 model,
                 launch.issued,
-                MEMBER_START_TIMEOUT + load_time(model),
+                MEMBER_START_TIMEOUT + database_load_time(model),
             )
     })
 }
 
 /// Returns the planned work that explains why this member does not serve, or `None` if the outage
 /// is unplanned.
-pub(super) fn operation(
+pub(super) fn planned_work(
     model: &Model,
     pod: SlotName,
     slot: &Slot,
@@ -167,8 +167,13 @@ pub(super) fn operation(
 /// Whether the pod's executor has just restarted etcd on purpose.
 pub(super) fn is_restarted_by_executor(model: &Model, pod: SlotName) -> bool {
     let announced_at = model.history(pod).restart_announced_at;
-    announced_at
-        .is_some_and(|at| is_recent(model, at, MESOS_RESPONSE_TIMEOUT + load_time(model)))
+    announced_at.is_some_and(|at| {
+        is_recent(
+            model,
+            at,
+            MESOS_RESPONSE_TIMEOUT + database_load_time(model),
+        )
+    })
 }
 
 /// Whether the scheduler has stopped this voter in order to start it again, and that restart is not overdue.
@@ -207,7 +212,10 @@ fn awaits_launch(model: &Model, slot: &Slot) -> bool {
     if !slot.membership().has_vote() {
         return slot.failures().in_a_row == 0;
     }
-    if let Some(start) = model.state.cluster().shutdown_at(ShutdownStage::Starting)
+    if let Some(start) = model
+        .state
+        .cluster()
+        .shutdown_in_stage(ShutdownStage::Starting)
         && slot.last_end().is_none_or(|end| end.at <= start.since)
     {
         return is_recent(model, start.since, RELAUNCH_TIMEOUT);
@@ -221,7 +229,7 @@ fn awaits_launch(model: &Model, slot: &Slot) -> bool {
         || was_never_sent(slot) && (is_new_cluster(model) || slot.down_since().is_none());
     // Allow more time during an update, since resizing the reservation takes several rounds of
     // offers.
-    let limit = if slot.updating().is_some() {
+    let limit = if slot.update_attempt().is_some() {
         MEMBER_START_TIMEOUT
     } else {
         RELAUNCH_TIMEOUT
@@ -234,7 +242,7 @@ fn awaits_launch(model: &Model, slot: &Slot) -> bool {
 fn is_starting(model: &Model, pod: SlotName, launch: &Launch) -> bool {
     let (seen, history) = (model.seen(pod), model.history(pod));
     let is_inherited = model.started.is_none_or(|started| launch.issued < started);
-    if history.served_in == Some(launch.generation)
+    if history.last_served_generation == Some(launch.generation)
         || is_inherited && seen.last_probe().is_none()
     {
         return false;
@@ -249,8 +257,9 @@ fn is_starting(model: &Model, pod: SlotName, launch: &Launch) -> bool {
         .max(learner_progress_at)
         .unwrap_or_default()
         .max(launch.issued);
-    let is_within =
-        |limit: Duration| is_recent(model, last_progress_at, limit + load_time(model));
+    let is_within = |limit: Duration| {
+        is_recent(model, last_progress_at, limit + database_load_time(model))
+    };
     if let Some(answer) = answers::current(model, pod) {
         return !alarms::is_corrupt(answer) && is_within(PROGRESS_TIMEOUT);
     }
@@ -276,14 +285,16 @@ fn is_starting(model: &Model, pod: SlotName, launch: &Launch) -> bool {
 }
 
 /// Returns how long a member may take to load the largest database of any member.
-fn load_time(model: &Model) -> Duration {
+fn database_load_time(model: &Model) -> Duration {
     Duration::from_secs(database_bytes(model).saturating_mul(LOAD_SECONDS_PER_GIB) >> 30)
 }
 
 /// Returns the size of the largest database of any member, or 0 if no size is known.
 pub(crate) fn database_bytes(model: &Model) -> u64 {
     let seen = || model.observed.slots.values();
-    let in_use = seen().filter_map(|seen| Some(seen.in_use?.0)).max();
+    let in_use = seen()
+        .filter_map(|seen| Some(seen.db_bytes_in_use?.0))
+        .max();
     // The size on disk is only a fallback, since it includes the preallocated WAL.
     let on_disk = || {
         seen()

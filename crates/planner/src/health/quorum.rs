@@ -87,7 +87,7 @@ impl VoterCount {
         let mut pods = voters(state);
         pods.retain(|pod| serves(*pod) && !is_going_down(state, *pod));
         VoterCount {
-            serving: tolerance::connected_voters(model, &pods),
+            serving: tolerance::largest_connected_group(model, &pods),
             voters: voter_count(state),
         }
     }
@@ -167,7 +167,9 @@ pub(crate) fn possible_quorum(
     // A lost member may have been a learner.
     let voting = model.state.slots().values().filter(|slot| slot.votes());
     let mut voters = voters(&model.state);
-    voters.retain(|pod| !fenced.contains(pod) && !model.finding(*pod).is_ruled_out());
+    voters.retain(|pod| {
+        !fenced.contains(pod) && !model.finding(*pod).is_known_not_serving()
+    });
     if voters.len() < majority(voting.count())
         && !voters.iter().any(|pod| model.is_seen_serving(*pod))
     {

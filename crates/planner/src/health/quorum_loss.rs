@@ -10,8 +10,8 @@ use etcd_launch::SlotName;
 use crate::health::{answers, certificates, links, member_status, quorum, serving};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::finding::{Finding, HealthUncertainty, ProbeResult, Reason, Standing};
-use crate::model::member_status::{Gap, Symptom};
+use crate::model::finding::{Finding, HealthUncertainty, Liveness, ProbeResult, Reason};
+use crate::model::member_status::{ObservationGap, Symptom};
 use crate::model::offer::AgentId;
 use crate::model::state::{PersistedState, Slot, VolumeFault};
 use crate::model::time::Timestamp;
@@ -105,7 +105,7 @@ pub(crate) fn unplanned_outage(model: &Assessment<'_>) -> Option<Outage> {
     ) || is_deadlocked(model)
         || model.state.unmanaged_voters().next().is_some()
         || model.state.slots().values().any(Slot::has_moved)
-        || links::failed(model).next().is_some();
+        || links::failed_links(model).next().is_some();
     (has_cause || !voters.all(is_planned)).then_some(outage)
 }
 
@@ -129,7 +129,7 @@ pub(crate) fn outage(model: &Assessment<'_>) -> Option<Outage> {
     {
         return None;
     }
-    if let Some(pod) = certificates::rejected_on_all(model) {
+    if let Some(pod) = certificates::first_voter_if_all_unusable(model) {
         return Some(Outage::CertificatesRejected(pod));
     }
     let voters = quorum::voters(state);
@@ -160,7 +160,7 @@ pub(crate) fn outage(model: &Assessment<'_>) -> Option<Outage> {
             {
                 down.push((pod, "starts again after a failure".to_owned()))
             }
-            _ if status.gap().is_some_and(Gap::is_transient) => left.push(pod),
+            _ if status.gap().is_some_and(ObservationGap::is_transient) => left.push(pod),
             Reason::NotStarted | Reason::Unresponsive => down.push((pod, why)),
             _ if status.is_fault() => silent.push((pod, why)),
             _ => left.push(pod),
@@ -175,7 +175,9 @@ pub(crate) fn outage(model: &Assessment<'_>) -> Option<Outage> {
     if do_not_meet(model, &voters) {
         return Some(Outage::HostsMoved);
     }
-    if voters_with_data(state).len() >= needed && links::failed(model).next().is_some() {
+    if voters_with_data(state).len() >= needed
+        && links::failed_links(model).next().is_some()
+    {
         return Some(Outage::PeerLinkDown);
     }
     if left.len() >= needed && !is_deadlocked(model) {
@@ -215,7 +217,7 @@ pub(crate) fn voters_with_data(state: &PersistedState) -> Vec<SlotName> {
 }
 
 fn is_unregistered_and_silent(finding: Finding) -> bool {
-    finding.standing == Standing::Unconfirmed(HealthUncertainty::AgentUnregistered)
+    finding.liveness == Liveness::Unconfirmed(HealthUncertainty::AgentUnregistered)
         && finding.probe == ProbeResult::NoAnswer
 }
 
@@ -257,7 +259,7 @@ fn do_not_meet(model: &Assessment<'_>, voters: &[SlotName]) -> bool {
             && slots.any(|slot| slot.membership().is_learner() && slot.has_moved())
             && model
                 .status(*only)
-                .has_failed_for(member_status::DOWN_AFTER, model.clock)
+                .has_failed_for(member_status::DOWN_TIMEOUT, model.clock)
             && answers::current(model, *only).is_none();
     }
     running.len() >= quorum::majority(voters.len())
@@ -301,7 +303,7 @@ pub(crate) fn is_deadlocked(model: &Assessment<'_>) -> bool {
             })
     };
     voters_with_data(&model.state).into_iter().all(takes_part)
-        && links::failed(model).next().is_none()
+        && links::failed_links(model).next().is_none()
         && quorum::possible_quorum(model, &[]).is_empty()
 }
 

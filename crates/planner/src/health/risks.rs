@@ -11,11 +11,11 @@ use crate::waiting::ServiceFault;
 /// Returns the most urgent fault that needs an operator even if all members answer: an unmanaged
 /// member that is down, a failed peer link, or deleted data files.
 pub(crate) fn most_urgent_fault(model: &Assessment<'_>) -> Option<ServiceFault> {
-    if !has_members(model) {
+    if !is_forming_or_formed(model) {
         None
-    } else if unmanaged_down(model).next().is_some() {
+    } else if disconnected_unmanaged_members(model).next().is_some() {
         Some(ServiceFault::UnmanagedMemberDown)
-    } else if links::failed(model).next().is_some() {
+    } else if links::failed_links(model).next().is_some() {
         Some(ServiceFault::PeerLinkDown)
     } else if pods_with_deleted_data(model).next().is_some() {
         Some(ServiceFault::DataDeleted)
@@ -26,7 +26,7 @@ pub(crate) fn most_urgent_fault(model: &Assessment<'_>) -> Option<ServiceFault> 
 
 /// Whether members are meant to be running, because the cluster is forming or has formed. Otherwise
 /// the faults of this module do not matter.
-pub(crate) fn has_members(model: &Model) -> bool {
+pub(crate) fn is_forming_or_formed(model: &Model) -> bool {
     matches!(
         model.state.cluster().phase(),
         MembersPhase::Forming | MembersPhase::Formed
@@ -35,12 +35,13 @@ pub(crate) fn has_members(model: &Model) -> bool {
 
 /// Returns the members that were added to etcd manually, and to which not all healthy voters are
 /// connected.
-pub(crate) fn unmanaged_down<'m>(
+pub(crate) fn disconnected_unmanaged_members<'m>(
     model: &'m Assessment<'_>,
 ) -> impl Iterator<Item = &'m UnmanagedMember> {
-    let unmanaged = model.state.unmanaged().iter();
+    let unmanaged = model.state.unmanaged_members().iter();
     unmanaged.filter(|member| {
-        !tolerance::is_linked(model, member) && !is_for_paused_pod(model, member)
+        !tolerance::is_connected_to_all_healthy_voters(model, member)
+            && !is_for_paused_pod(model, member)
     })
 }
 

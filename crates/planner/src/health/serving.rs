@@ -7,18 +7,18 @@ use etcd_launch::health::ProcessState;
 use super::witness_table::WitnessTable;
 use super::{finding, links};
 use crate::model::Model;
-use crate::model::finding::{Finding, HealthUncertainty, Reason, Standing};
+use crate::model::finding::{Finding, HealthUncertainty, Liveness, Reason};
 use crate::model::observed::TaskState;
 
 /// Whether a member serves clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Serving {
     /// The member has just served a read that a quorum confirmed.
-    Seen(ServingWitness),
+    Observed(ServingWitness),
     /// The member was observed not to serve. The text gives operators the reason.
     NotServing(String),
     /// The member may or may not serve. The text tells operators why this is unknown.
-    NotKnown(String),
+    Unknown(String),
 }
 
 /// Who has seen that a member serves.
@@ -27,7 +27,7 @@ pub enum ServingWitness {
     /// The scheduler, whose probe has returned the member's full status.
     Scheduler,
     /// The scheduler, although etcd then rejected its read for lack of authentication.
-    Refused,
+    SchedulerAuthRejected,
     /// Only the member's executor. The scheduler's own probes get no answer.
     Executor,
 }
@@ -36,11 +36,15 @@ pub enum ServingWitness {
 pub fn of_member(model: &Model, pod: SlotName) -> Serving {
     let finding = finding::derive(&WitnessTable::of(model, pod));
     match finding.reason {
-        Reason::ServesScheduler => Serving::Seen(ServingWitness::Scheduler),
-        Reason::RejectsScheduler => Serving::Seen(ServingWitness::Refused),
-        Reason::ServesExecutor => Serving::Seen(ServingWitness::Executor),
-        _ if finding.is_ruled_out() => Serving::NotServing(describe(model, pod, finding)),
-        _ => Serving::NotKnown(describe(model, pod, finding)),
+        Reason::ServesScheduler => Serving::Observed(ServingWitness::Scheduler),
+        Reason::RejectsScheduler => {
+            Serving::Observed(ServingWitness::SchedulerAuthRejected)
+        }
+        Reason::ServesExecutor => Serving::Observed(ServingWitness::Executor),
+        _ if finding.is_known_not_serving() => {
+            Serving::NotServing(describe(model, pod, finding))
+        }
+        _ => Serving::Unknown(describe(model, pod, finding)),
     }
 }
 
@@ -58,8 +62,8 @@ pub(crate) fn describe(model: &Model, pod: SlotName, finding: Finding) -> String
             format!("agent {} unreachable", placement.hostname)
         }
         Reason::Silent
-            if finding.standing
-                == Standing::Unconfirmed(HealthUncertainty::AgentUnregistered)
+            if finding.liveness
+                == Liveness::Unconfirmed(HealthUncertainty::AgentUnregistered)
                 && let Some(placement) = model.placement(pod) =>
         {
             format!(
@@ -78,7 +82,7 @@ pub(crate) fn describe(model: &Model, pod: SlotName, finding: Finding) -> String
 
 /// Returns a text for operators if the member's etcd process is suspended or blocked on disk I/O.
 pub(crate) fn process_state(model: &Model, pod: SlotName) -> Option<&'static str> {
-    match links::report(model, pod)?.1.diagnostics.process? {
+    match links::health_report(model, pod)?.1.diagnostics.process? {
         ProcessState::BlockedOnIo => Some("etcd is blocked on disk I/O"),
         ProcessState::Suspended => Some("the etcd process is suspended"),
         _ => None,

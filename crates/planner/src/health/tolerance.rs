@@ -17,11 +17,14 @@ fn healthy_voters(model: &Assessment<'_>) -> Vec<SlotName> {
 /// Whether all healthy voters have a Raft stream from this unmanaged member. This is the only
 /// evidence of its health, since the scheduler does not probe unmanaged members.
 pub fn is_connected(model: &Model, member: &UnmanagedMember) -> bool {
-    is_linked(&assess(model), member)
+    is_connected_to_all_healthy_voters(&assess(model), member)
 }
 
 /// Like [`is_connected`], for a caller that already has an assessment.
-pub(crate) fn is_linked(model: &Assessment<'_>, member: &UnmanagedMember) -> bool {
+pub(crate) fn is_connected_to_all_healthy_voters(
+    model: &Assessment<'_>,
+    member: &UnmanagedMember,
+) -> bool {
     let healthy = healthy_voters(model);
     !healthy.is_empty()
         && healthy
@@ -31,12 +34,15 @@ pub(crate) fn is_linked(model: &Assessment<'_>, member: &UnmanagedMember) -> boo
 
 /// Returns the size of the largest group of voters that can all reach each other, among `pods` and
 /// the connected unmanaged voters.
-pub(crate) fn connected_voters(model: &Assessment<'_>, pods: &[SlotName]) -> usize {
+pub(crate) fn largest_connected_group(
+    model: &Assessment<'_>,
+    pods: &[SlotName],
+) -> usize {
     let Some((first, rest)) = pods.split_first() else {
         return model
             .state
             .unmanaged_voters()
-            .filter(|member| is_linked(model, member))
+            .filter(|member| is_connected_to_all_healthy_voters(model, member))
             .count();
     };
     let reachable_from_first: Vec<SlotName> = rest
@@ -44,11 +50,11 @@ pub(crate) fn connected_voters(model: &Assessment<'_>, pods: &[SlotName]) -> usi
         .copied()
         .filter(|pod| !links::are_partitioned(model, *first, *pod))
         .collect();
-    let with_first = 1 + connected_voters(model, &reachable_from_first);
+    let with_first = 1 + largest_connected_group(model, &reachable_from_first);
     if reachable_from_first.len() == rest.len() {
         with_first
     } else {
-        with_first.max(connected_voters(model, rest))
+        with_first.max(largest_connected_group(model, rest))
     }
 }
 
@@ -61,5 +67,5 @@ pub fn tolerated_failures(model: &Model) -> usize {
     let defragmenting_pod = defragmenting::busy(model, &model.state, model.clock);
     let mut voters = healthy_voters(model);
     voters.retain(|pod| Some(*pod) != defragmenting_pod);
-    connected_voters(model, &voters).saturating_sub(needed)
+    largest_connected_group(model, &voters).saturating_sub(needed)
 }

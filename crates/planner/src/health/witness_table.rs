@@ -7,8 +7,8 @@ use std::time::Duration;
 use etcd_launch::health::ProcessState;
 use etcd_launch::{Phase, SlotName};
 
-use super::expiry::Source;
-use super::finding::RETURN_GRACE;
+use super::expiry::ObservationKind;
+use super::finding::AGENT_RETURN_GRACE;
 use super::member_status::{self, FIRST_PROBE_TIMEOUT};
 use super::{answers, certificates, links, quorum};
 use crate::model::Model;
@@ -18,7 +18,7 @@ use crate::model::time::Timestamp;
 
 /// What one witness has reported about the member, and how long ago.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Statement<T> {
+pub(super) struct WitnessReport<T> {
     pub(super) answer: T,
     pub(super) age: Duration,
 }
@@ -26,21 +26,21 @@ pub(super) struct Statement<T> {
 /// The latest report of each witness about one member.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WitnessTable {
-    pub(super) probe: Option<Statement<ProbeAnswer>>,
+    pub(super) probe: Option<WitnessReport<ProbeAnswer>>,
     /// The result of the executor's last read from its member.
-    pub(super) executor: Option<Statement<ExecutorAnswer>>,
+    pub(super) executor: Option<WitnessReport<ExecutorAnswer>>,
     /// The age of the executor's health report, if that report shows that all of the executor's
     /// recent reads have succeeded.
-    pub(super) served_without_gap: Option<Duration>,
-    pub(super) peers: Option<Statement<PeersAnswer>>,
-    pub(super) mesos: Option<Statement<MesosAnswer>>,
+    pub(super) uninterrupted_report_age: Option<Duration>,
+    pub(super) peers: Option<WitnessReport<PeersAnswer>>,
+    pub(super) mesos: Option<WitnessReport<MesosAnswer>>,
     /// How long ago the member's agent was last unreachable. `None` if it never was, or still is.
     pub(super) agent_returned_ago: Option<Duration>,
     /// The age of the master's agent list, if that list shows that the member's agent has not
     /// registered since the master's election.
-    pub(super) agent_unregistered: Option<Duration>,
+    pub(super) unregistered_list_age: Option<Duration>,
     /// Since when this scheduler has not seen the member as a healthy voter.
-    pub(super) since: Timestamp,
+    pub(super) unavailable_since: Timestamp,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,23 +109,23 @@ impl WitnessTable {
         let mut table = WitnessTable {
             probe: probe(model, pod),
             executor: executor(model, pod),
-            served_without_gap: served_without_gap(model, pod, since),
+            uninterrupted_report_age: served_without_gap(model, pod, since),
             peers: None,
             mesos: mesos(model, pod),
             agent_returned_ago: returned_at.map(|at| model.clock.since(at)),
-            agent_unregistered: agent_unregistered(model, pod),
-            since,
+            unregistered_list_age: agent_unregistered(model, pod),
+            unavailable_since: since,
         };
         // Ignore the executor's successful reads if it reports that its etcd process is suspended.
         // Its connection may have been routed to another member, whereas the process state is
         // certain.
-        if links::report(model, pod).is_some_and(|(_, report)| {
+        if links::health_report(model, pod).is_some_and(|(_, report)| {
             report.diagnostics.process == Some(ProcessState::Suspended)
         }) {
             table
                 .executor
                 .take_if(|statement| statement.answer == ExecutorAnswer::Served);
-            table.served_without_gap = None;
+            table.uninterrupted_report_age = None;
         }
         // Skip the peers after a successful probe. Their evidence requires a scan of all members,
         // and could add nothing.
@@ -142,39 +142,39 @@ impl WitnessTable {
     }
 
     pub(super) fn probe(&self) -> Option<ProbeAnswer> {
-        unexpired(self.probe?, Source::Probe)
+        unexpired(self.probe?, ObservationKind::Probe)
     }
 
     pub(super) fn executor(&self) -> Option<ExecutorAnswer> {
         let statement = self.executor?;
         let source = match statement.answer {
-            ExecutorAnswer::Served => Source::ExecutorRead,
+            ExecutorAnswer::Served => ObservationKind::ExecutorRead,
             ExecutorAnswer::Failed | ExecutorAnswer::FailedAndIdle => {
-                Source::ExecutorFailure
+                ObservationKind::ExecutorFailure
             }
         };
         unexpired(statement, source)
     }
 
     pub(super) fn has_served_without_gap(&self) -> bool {
-        self.served_without_gap
-            .is_some_and(|age| !Source::ExecutorHeartbeat.has_expired(age))
+        self.uninterrupted_report_age
+            .is_some_and(|age| !ObservationKind::ExecutorHeartbeat.has_expired(age))
     }
 
     pub(super) fn peers(&self) -> Option<PeersAnswer> {
         let statement = self.peers?;
         let source = match statement.answer {
-            PeersAnswer::FollowAsLeader => Source::Probe,
+            PeersAnswer::FollowAsLeader => ObservationKind::Probe,
             PeersAnswer::Connected
             | PeersAnswer::LinksOpen
-            | PeersAnswer::CannotReachMember => Source::HealthReport,
+            | PeersAnswer::CannotReachMember => ObservationKind::HealthReport,
         };
         unexpired(statement, source)
     }
 
     pub(super) fn is_agent_unregistered(&self) -> bool {
-        self.agent_unregistered
-            .is_some_and(|age| !Source::AgentList.has_expired(age))
+        self.unregistered_list_age
+            .is_some_and(|age| !ObservationKind::AgentList.has_expired(age))
     }
 
     pub(super) fn mesos(&self) -> Option<MesosAnswer> {
@@ -196,19 +196,19 @@ pub(super) fn unavailable_since(model: &Model, pod: SlotName) -> Timestamp {
         .unwrap_or(model.clock)
 }
 
-fn unexpired<T>(statement: Statement<T>, source: Source) -> Option<T> {
+fn unexpired<T>(statement: WitnessReport<T>, source: ObservationKind) -> Option<T> {
     (!source.has_expired(statement.age)).then_some(statement.answer)
 }
 
-fn statement_at<T>(model: &Model, at: Timestamp, answer: T) -> Statement<T> {
+fn witness_report_at<T>(model: &Model, at: Timestamp, answer: T) -> WitnessReport<T> {
     let age = model.clock.since(at);
-    Statement { answer, age }
+    WitnessReport { answer, age }
 }
 
-fn probe(model: &Model, pod: SlotName) -> Option<Statement<ProbeAnswer>> {
+fn probe(model: &Model, pod: SlotName) -> Option<WitnessReport<ProbeAnswer>> {
     let Some(probe) = model.seen(pod).last_probe() else {
         return is_first_probe_due(model, pod)
-            .then(|| statement_at(model, model.clock, ProbeAnswer::Due));
+            .then(|| witness_report_at(model, model.clock, ProbeAnswer::Due));
     };
     let ids = model.state.ids_of(pod);
     let answer = match &probe.answer {
@@ -226,7 +226,7 @@ fn probe(model: &Model, pod: SlotName) -> Option<Statement<ProbeAnswer>> {
         Err(error) if error.wants_user => ProbeAnswer::Rejected,
         Err(_) => ProbeAnswer::Failed,
     };
-    Some(statement_at(model, probe.at, answer))
+    Some(witness_report_at(model, probe.at, answer))
 }
 
 fn is_first_probe_due(model: &Model, pod: SlotName) -> bool {
@@ -241,7 +241,7 @@ fn is_first_probe_due(model: &Model, pod: SlotName) -> bool {
         && model.clock.since(observing_since) < FIRST_PROBE_TIMEOUT
 }
 
-fn executor(model: &Model, pod: SlotName) -> Option<Statement<ExecutorAnswer>> {
+fn executor(model: &Model, pod: SlotName) -> Option<WitnessReport<ExecutorAnswer>> {
     let seen = model.seen(pod);
     let report = seen.disk_space_report?;
     if report.etcd?.serves {
@@ -249,7 +249,7 @@ fn executor(model: &Model, pod: SlotName) -> Option<Statement<ExecutorAnswer>> {
         // host that has died.
         let is_since_silence = seen.silent_since() <= Some(report.at);
         return is_since_silence
-            .then(|| statement_at(model, report.at, ExecutorAnswer::Served));
+            .then(|| witness_report_at(model, report.at, ExecutorAnswer::Served));
     }
     if model.running(pod).is_some_and(|launch| launch.paused) {
         return None;
@@ -266,7 +266,7 @@ fn executor(model: &Model, pod: SlotName) -> Option<Statement<ExecutorAnswer>> {
     } else {
         ExecutorAnswer::Failed
     };
-    Some(statement_at(model, report.at, answer))
+    Some(witness_report_at(model, report.at, answer))
 }
 
 fn served_without_gap(
@@ -274,7 +274,7 @@ fn served_without_gap(
     pod: SlotName,
     since: Timestamp,
 ) -> Option<Duration> {
-    let (at, report) = model.seen(pod).health.as_ref()?;
+    let (at, report) = model.seen(pod).health_report.as_ref()?;
     report.diagnostics.serving_for_ms?;
     // Ignore a report from before the outage began, since it may be the last one from a host that
     // has died.
@@ -283,9 +283,9 @@ fn served_without_gap(
 
 /// Returns what the serving peers report about the member, or `None` if none of them has a current
 /// report. The age is that of the oldest report used.
-fn peers(model: &Model, pod: SlotName) -> Option<Statement<PeersAnswer>> {
+fn peers(model: &Model, pod: SlotName) -> Option<WitnessReport<PeersAnswer>> {
     let Some(member_id) = model.state.slots().get(pod)?.membership().member_id() else {
-        return Some(statement_at(
+        return Some(witness_report_at(
             model,
             model.clock,
             PeersAnswer::CannotReachMember,
@@ -296,7 +296,7 @@ fn peers(model: &Model, pod: SlotName) -> Option<Statement<PeersAnswer>> {
         && let Some((follower, _)) =
             serving().find(|(_, answer)| answer.leader == Some(member_id))
     {
-        return Some(statement_at(
+        return Some(witness_report_at(
             model,
             model.readings(follower)?.at,
             PeersAnswer::FollowAsLeader,
@@ -304,7 +304,7 @@ fn peers(model: &Model, pod: SlotName) -> Option<Statement<PeersAnswer>> {
     }
     let (mut oldest, mut is_connected, mut is_frozen) = (None, false, false);
     for (peer, _) in serving() {
-        let Some((at, _)) = links::report(model, peer) else {
+        let Some((at, _)) = links::health_report(model, peer) else {
             continue;
         };
         oldest = Some(oldest.map_or(at, |oldest| at.min(oldest)));
@@ -330,12 +330,16 @@ fn peers(model: &Model, pod: SlotName) -> Option<Statement<PeersAnswer>> {
     } else {
         PeersAnswer::LinksOpen
     };
-    Some(statement_at(model, oldest?, answer))
+    Some(witness_report_at(model, oldest?, answer))
 }
 
-fn mesos(model: &Model, pod: SlotName) -> Option<Statement<MesosAnswer>> {
+fn mesos(model: &Model, pod: SlotName) -> Option<WitnessReport<MesosAnswer>> {
     if let Some(why) = stop_reason(model, pod) {
-        return Some(statement_at(model, model.clock, MesosAnswer::Stopped(why)));
+        return Some(witness_report_at(
+            model,
+            model.clock,
+            MesosAnswer::Stopped(why),
+        ));
     }
     let task = model.task(pod)?;
     let answer = match model.phase(pod) {
@@ -353,7 +357,7 @@ fn mesos(model: &Model, pod: SlotName) -> Option<Statement<MesosAnswer>> {
         Some(Phase::EtcdStarted) => MesosAnswer::EtcdStarted,
         Some(_) => MesosAnswer::WithoutEtcd,
     };
-    Some(statement_at(model, task.at, answer))
+    Some(witness_report_at(model, task.at, answer))
 }
 
 fn agent_unregistered(model: &Model, pod: SlotName) -> Option<Duration> {
@@ -367,7 +371,9 @@ fn stop_reason(model: &Model, pod: SlotName) -> Option<StopReason> {
     match (model.state.slots().get(pod), model.running(pod)) {
         (None, _) => Some(StopReason::NoSlot),
         (Some(slot), _) if slot.membership().is_lost() => Some(StopReason::DataLost),
-        (Some(slot), _) if slot.notes().host_gone => Some(StopReason::HostGone),
+        (Some(slot), _) if slot.reservation_flags().host_gone => {
+            Some(StopReason::HostGone)
+        }
         (Some(slot), None)
             if slot.is_being_compared()
                 && slot.volume().is_some_and(|volume| {
@@ -392,5 +398,5 @@ fn is_master_credible(model: &Model) -> bool {
     let is_cut_off = model
         .pods()
         .any(|peer| model.responds(peer) && model.is_unreachable(peer));
-    model.clock.since(listening_since) >= RETURN_GRACE && !is_cut_off
+    model.clock.since(listening_since) >= AGENT_RETURN_GRACE && !is_cut_off
 }

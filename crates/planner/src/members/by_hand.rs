@@ -51,7 +51,7 @@ pub(crate) fn note_unmanaged(draft: &mut Draft<'_>) {
     let applied = answers.map(|(_, answer)| answer.applied_index()).max();
     let reached = slots
         .values()
-        .filter_map(|slot| Some(slot.reached()?.index))
+        .filter_map(|slot| Some(slot.wal_high_water_mark()?.index))
         .max();
     let Some(members) = member_list::unconfirmed(draft).filter(|_| applied >= reached)
     else {

@@ -12,7 +12,7 @@ use crate::reconcile::draft::Draft;
 use crate::waiting::Cause;
 
 /// After a member has been healthy for this long, its count of failed launches is reset.
-pub(crate) const STEADY_AFTER: Duration = Duration::from_secs(60);
+pub(crate) const FAILURE_RESET_PERIOD: Duration = Duration::from_secs(60);
 
 /// Handles each slot whose task has ended or whose agent was marked as gone, and gives up its
 /// reservation or its member where necessary.
@@ -81,13 +81,13 @@ fn abandon_unusable_reservation(draft: &mut Draft<'_>, pod: SlotName, why: &str)
 }
 
 /// Marks each pod whose member serves as deployed, and resets its launch failures once the member
-/// has answered for `STEADY_AFTER`.
-pub(crate) fn note_healthy_pods(draft: &mut Draft<'_>) {
+/// has answered for `FAILURE_RESET_PERIOD`.
+pub(crate) fn record_healthy_pods(draft: &mut Draft<'_>) {
     for pod in draft.slot_names() {
         if !draft.status(pod).is_serving() {
             continue;
         }
-        let steady = quorum::has_answered_for(draft, pod, STEADY_AFTER);
+        let steady = quorum::has_answered_for(draft, pod, FAILURE_RESET_PERIOD);
         let slot = draft.slot_mut(pod);
         slot.complete_deployment();
         if steady {

@@ -5,7 +5,7 @@ use etcd_launch::SlotName;
 use crate::model::offer::AgentId;
 use crate::model::state::{
     AvoidedAgent, Departure, LossCause, MembersPhase, Membership, PlacementStage,
-    ReplaceCause, VolumeFault, back_off,
+    ReplaceCause, VolumeFault, backoff_delay,
 };
 use crate::placement::placing::AVOIDED_IS_FORGOTTEN_AFTER;
 use crate::quorum_guard::stopping;
@@ -56,12 +56,12 @@ pub(crate) fn avoid(draft: &mut Draft<'_>, agent_id: AgentId, why: &str) {
         .retain(|_, avoided| now.since(avoided.until) < AVOIDED_IS_FORGOTTEN_AFTER);
     let failures = draft
         .state
-        .avoided()
+        .avoided_agents()
         .get(&agent_id)
         .map_or(0, |avoided| avoided.failures);
     let avoided = AvoidedAgent {
         failures: failures.saturating_add(1),
-        until: now.plus(back_off(failures.saturating_add(AVOID_FROM_STEP))),
+        until: now.plus(backoff_delay(failures.saturating_add(AVOID_FROM_STEP))),
         why: why.to_owned(),
     };
     draft.state.avoided_mut().insert(agent_id, avoided);
@@ -84,9 +84,9 @@ pub(crate) fn abandon_placement(draft: &mut Draft<'_>, index: SlotName, why: &st
         Membership::Learner(_) | Membership::Adding { .. } | Membership::Absent => false,
     };
     // An initial member from an earlier attempt to form the cluster may have started there.
-    let had_voter = has_voted || slot.notes().was_used;
+    let had_voter = has_voted || slot.reservation_flags().was_used;
     let is_drained = slot.replacement().cause() == Some(ReplaceCause::Drain);
-    if let Some(mut volume) = slot.vacate() {
+    if let Some(mut volume) = slot.take_volume() {
         let placement = volume.placement_mut();
         // Without a cluster, a recovery would wait for this volume.
         if !draft.state.cluster().is_formed() {
@@ -94,7 +94,7 @@ pub(crate) fn abandon_placement(draft: &mut Draft<'_>, index: SlotName, why: &st
         }
         let is_avoided = draft
             .state
-            .avoided()
+            .avoided_agents()
             .get(&placement.agent_id)
             .is_some_and(|avoided| avoided.until > now);
         if is_drained || (has_failed || is_hung) && !is_avoided {
@@ -136,7 +136,7 @@ pub(crate) fn lose_member(
         MembersPhase::Formed => {
             let slot = draft.slot_mut(index);
             if slot.membership().enrolled().is_some() {
-                slot.lose_member(why);
+                slot.mark_member_lost(why);
             }
         }
     }
@@ -155,7 +155,7 @@ pub(crate) fn lose_member_revocably(
         .filter(|_| slot.votes())
         .cloned();
     lose_member(draft, pod, why);
-    draft.slot_mut(pod).allow_return(voter);
+    draft.slot_mut(pod).allow_reinstatement(voter);
 }
 
 /// Whether a slot has no member, and no task or data to wait for.

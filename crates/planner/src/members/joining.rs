@@ -58,7 +58,7 @@ pub(crate) fn change_one_member(draft: &mut Draft<'_>, mut due: DueRemovals) {
         return;
     }
     if !member_list::last_change_has_shown(draft.model) || !list.is_repeated {
-        let why = Cause::ChangeNotShown;
+        let why = Cause::MembershipChangeNotListed;
         draft.wait(index, WaitingReason::MembershipUnsettled { why });
         return;
     }
@@ -236,7 +236,7 @@ fn take_note_of_member_list(
             let removed = list.is_repeated
                 && members.iter().all(|member| member.member_id != member_id);
             let identity = draft.state.ids_of(index);
-            let is_adopted = draft.state.adopted().is_some();
+            let is_adopted = draft.state.adopted_at().is_some();
             if let Some(identity) = identity.filter(|_| removed) {
                 // Offers of its agent were declined while the member was being removed,
                 // so they are requested again.

@@ -20,7 +20,7 @@ use etcd_launch::SlotName;
 
 use super::launch_config::{
     failed_update_pod, lacks_approval, last_working_config, launch_config_of_new_members,
-    not_older_than_others, tls_of_new_members,
+    tls_of_new_members, with_compatible_etcd_version,
 };
 use crate::model::Model;
 use crate::model::state::{PersistedState, Slot};
@@ -42,7 +42,7 @@ pub(crate) fn choose(
         .or_else(|| config_of_voter_with_same_resources(model, state, slot))
         .or_else(|| config_during_canary(model, state, slot))
         .unwrap_or_else(|| launch_config_of_new_members(model, state));
-    let mut chosen = not_older_than_others(state, pod, chosen);
+    let mut chosen = with_compatible_etcd_version(state, pod, chosen);
     if !has_run && let Some(member) = member {
         chosen.tls = chosen.tls.at_peer_url(&member.peer_url);
     }
@@ -69,7 +69,7 @@ fn config_after_failed_update(
             .or_else(|| slots().find_map(Slot::launch_config))
             .cloned();
     }
-    if slot.updating().is_none()
+    if slot.update_attempt().is_none()
         && state.cluster().is_formed()
         && let Some(previous) = last_working_config(&state.slots()[failed_pod])
     {
@@ -133,7 +133,7 @@ fn config_during_canary(
     slot: &Slot,
 ) -> Option<LaunchConfig> {
     // A member that the update is moving to another reservation may itself be the canary.
-    if slot.updating().is_some()
+    if slot.update_attempt().is_some()
         || !lacks_approval(model, state)
         || !state.cluster().is_formed()
     {

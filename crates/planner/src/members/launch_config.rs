@@ -35,7 +35,7 @@ pub(crate) fn repeated_start_failure(draft: &Draft<'_>, pod: SlotName) -> Option
     let has_failed = slot.last_end().is_some_and(|end| end.kind != EndKind::Gone);
     match report.map(|report| &report.phase) {
         Some(Phase::Crashed { exit, crashes, .. }) if *crashes >= MAX_FAILED_STARTS => {
-            let health = links::report(draft.model, pod);
+            let health = links::health_report(draft.model, pod);
             let fatal =
                 health.and_then(|(_, report)| report.diagnostics.exit_reason.as_ref());
             Some(Cause::EtcdKeepsExiting {
@@ -56,7 +56,9 @@ pub(crate) fn repeated_start_failure(draft: &Draft<'_>, pod: SlotName) -> Option
 
 /// Whether the slot's update in progress changes its TLS stage.
 pub(crate) fn is_switching_tls(slot: &Slot) -> bool {
-    let previous = slot.updating().and_then(|it| it.previous_config.as_ref());
+    let previous = slot
+        .update_attempt()
+        .and_then(|it| it.previous_config.as_ref());
     let stages = previous.zip(slot.launch_config());
     stages.is_some_and(|(previous, next)| previous.tls != next.tls)
 }
@@ -67,7 +69,7 @@ pub(crate) fn last_working_config(slot: &Slot) -> Option<&LaunchConfig> {
     let has_failed = slot
         .update_failure()
         .is_some_and(|failure| !failure.is_rolled_back());
-    match slot.updating() {
+    match slot.update_attempt() {
         Some(updating) => updating.previous_config.as_ref(),
         None if has_failed => None,
         None => slot.launch_config(),
@@ -131,7 +133,7 @@ pub(crate) fn voter_launch_configs(
 ///
 /// The cluster version may have been raised when the last older member left, and an older etcd
 /// could not join.
-pub(crate) fn not_older_than_others(
+pub(crate) fn with_compatible_etcd_version(
     state: &PersistedState,
     pod: SlotName,
     launch_config: LaunchConfig,

@@ -32,7 +32,7 @@ pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
         }
         if let Some(hold) = hold {
             let reason = match hold {
-                LaunchHold::AwaitingList => WaitingReason::AwaitingTaskList,
+                LaunchHold::AwaitingTaskList => WaitingReason::AwaitingTaskList,
                 LaunchHold::LaterCluster(cluster) => {
                     WaitingReason::LaterClusterRuns { cluster }
                 }
@@ -93,7 +93,7 @@ pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
                         _ => WaitingReason::OwnResourcesNotOffered { hostname },
                     };
                     draft.wait(index, reason);
-                    reserving::reserve_again(draft, index);
+                    reserving::reserve_lost_resources(draft, index);
                 }
             }
         }
@@ -340,7 +340,7 @@ fn launch_spec(
             superseded: slot.superseded().iter().copied().collect(),
             superseded_can_go: others_have_all(draft, index) || deletes_old,
             volume_bytes: placement.volume_size().0 << 20,
-            reached: slot.reached(),
+            reached: slot.wal_high_water_mark(),
         },
         peers,
         tls: launch_config.tls,

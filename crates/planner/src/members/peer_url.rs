@@ -117,7 +117,7 @@ pub(crate) fn delays_launch(draft: &mut Draft<'_>, index: SlotName) -> bool {
     match outdated {
         // The change may be of this very URL.
         _ if !is_known || has_quorum && changes || !has_quorum && is_stale => {
-            let why = Cause::ChangeNotShown;
+            let why = Cause::MembershipChangeNotListed;
             draft.wait(index, WaitingReason::MembershipUnsettled { why });
             true
         }
@@ -127,13 +127,13 @@ pub(crate) fn delays_launch(draft: &mut Draft<'_>, index: SlotName) -> bool {
         }
         Some((old_url, _)) => {
             let url = known.unwrap_or(old_url);
-            draft.slot_mut(index).match_peer_url(&url);
+            draft.slot_mut(index).align_tls_with_peer_url(&url);
             false
         }
         // The target has been switched back before the state has recorded the change.
         None if !has_quorum && let Some(url) = known => {
             if draft.model.observed.membership_asked.is_some() {
-                draft.slot_mut(index).match_peer_url(&url);
+                draft.slot_mut(index).align_tls_with_peer_url(&url);
             }
             false
         }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use etcd_launch::{LogPosition, SlotName};
 
 use crate::model::Model;
-use crate::model::evidence::RevisionSeen;
+use crate::model::evidence::ObservedRevision;
 use crate::model::observed::MemberAnswer;
 use crate::model::state::WalHighWaterMark;
 use crate::model::time::Timestamp;
@@ -36,7 +36,7 @@ pub(crate) fn record_revision(model: &mut Model, revision: i64) {
         .observed
         .revision
         .filter(|known| known.revision == revision);
-    model.observed.revision = Some(RevisionSeen {
+    model.observed.revision = Some(ObservedRevision {
         revision,
         first_read_at: known.map_or(model.clock, |known| known.first_read_at),
         last_read_at: model.clock,
@@ -80,14 +80,15 @@ pub(crate) fn note_answer(
     };
     let known = model
         .seen(index)
-        .reached
+        .wal_high_water_mark
         .filter(|it| it.member_id == answer.member_id);
     let mut newest = known.unwrap_or(reached);
     newest.position = newest.position.or_later(position);
-    model.update_seen(index, |seen| seen.reached = Some(newest));
+    model.update_seen(index, |seen| seen.wal_high_water_mark = Some(newest));
     let recorded = model.state.slots().get(index);
-    let due = match recorded.and_then(|slot| Some((slot.reached()?, slot.reached_at()?)))
-    {
+    let due = match recorded.and_then(|slot| {
+        Some((slot.wal_high_water_mark()?, slot.wal_high_water_mark_at()?))
+    }) {
         None => true,
         Some((recorded, at)) => {
             let later = recorded.or_later(newest.position);
@@ -102,11 +103,11 @@ pub(crate) fn note_answer(
 
 /// Records the newest positions of all members, in one change of the state.
 pub(crate) fn write_down(model: &mut Model, now: Timestamp) {
-    for (index, reached) in model.seen_by_slot(|seen| seen.reached) {
+    for (index, reached) in model.seen_by_slot(|seen| seen.wal_high_water_mark) {
         if let Some(slot) = model.state.slots_mut().get_mut(index)
             && slot.membership().member_id() == Some(reached.member_id)
         {
-            slot.raise_reached(reached.position, now);
+            slot.raise_wal_high_water_mark(reached.position, now);
         }
     }
 }

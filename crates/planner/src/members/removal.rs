@@ -40,7 +40,7 @@ pub(super) fn remove(
     }
     match guard::request_removal_permit(draft, pod, members) {
         Err(why) => draft.wait(pod, WaitingReason::RemovalBlocked { why }),
-        Ok(_) if draining::wait_for_others(draft, pod) => {}
+        Ok(_) if draining::wait_for_drained_members(draft, pod) => {}
         Ok(_) if !is_lost && stopping::move_leader_away(draft, pod) => {}
         // etcd exits when its member is removed.
         Ok(_) if draft.status(pod).is_serving() && draining::drain(draft, pod) => {

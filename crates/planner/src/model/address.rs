@@ -11,7 +11,9 @@ pub const ADDRESS_ATTRIBUTE: &str = "etcd_address";
 /// Parses the address in the agent's `etcd_address` attribute. Returns `None` without the
 /// attribute, and its text as the error if it is not a usable IP address. Link-local addresses are
 /// rejected because they need an interface name, which differs between hosts.
-pub(crate) fn configured(attributes: &Attributes) -> Option<Result<IpAddr, &str>> {
+pub(crate) fn configured_address(
+    attributes: &Attributes,
+) -> Option<Result<IpAddr, &str>> {
     let text = attributes.get(ADDRESS_ATTRIBUTE)?.first()?;
     let is_usable = |address: &IpAddr| {
         !address.is_unspecified()
@@ -22,8 +24,8 @@ pub(crate) fn configured(attributes: &Attributes) -> Option<Result<IpAddr, &str>
 }
 
 /// The host part of a member's URLs, with brackets for IPv6.
-pub fn of_member(agent_address: &str, attributes: &Attributes) -> String {
-    match configured(attributes) {
+pub fn member_host(agent_address: &str, attributes: &Attributes) -> String {
+    match configured_address(attributes) {
         Some(Ok(IpAddr::V6(address))) => format!("[{address}]"),
         Some(Ok(address)) => address.to_string(),
         Some(Err(_)) | None => agent_address.to_owned(),

@@ -19,7 +19,7 @@ pub struct FoundService {
     /// framework, this is the new scheduler's own.
     pub framework_id: FrameworkId,
     /// The framework ID in the labels of the service's reservations.
-    pub reserved_as: Option<FrameworkId>,
+    pub reservation_framework_id: Option<FrameworkId>,
     pub framework_user: String,
     pub reservations: Vec<FoundReservation>,
     /// The service's tasks that have not ended.
@@ -88,7 +88,7 @@ pub struct FoundTask {
 
 /// Why the scheduler does not adopt an existing service that it has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NotAdopted {
+pub enum AdoptionRefusal {
     /// A scheduler is still connected to this framework.
     HasScheduler(FrameworkId),
     SeveralFrameworks(String),
@@ -121,14 +121,14 @@ pub enum NotAdopted {
     StateCopiesUnreadable(String),
 }
 
-impl NotAdopted {
+impl AdoptionRefusal {
     /// Whether the adoption is blocked because the backup store has, or may have, a copy of the
     /// lost persisted state.
     #[must_use]
     pub fn is_about_state_copy(&self) -> bool {
         matches!(
             self,
-            NotAdopted::StateCopyFound | NotAdopted::StateCopiesUnreadable(_)
+            AdoptionRefusal::StateCopyFound | AdoptionRefusal::StateCopiesUnreadable(_)
         )
     }
 }

@@ -56,7 +56,7 @@ impl Assessment<'_> {
 
     /// Whether evidence other than a failed probe confirms that the member is down, so that the
     /// scheduler may treat it as down without an operator's request.
-    pub(crate) fn is_witnessed_down(&self, pod: SlotName) -> bool {
+    pub(crate) fn is_confirmed_down(&self, pod: SlotName) -> bool {
         self.finding(pod).down_since().is_some()
     }
 

@@ -16,10 +16,10 @@ pub const PROOF_LIFETIME: Duration = Duration::from_secs(60);
 
 /// A listing of the backup store that takes longer than this counts as slow. Its proof may expire
 /// before Mesos offers a declined volume again.
-pub const SLOW_LISTING: Duration = Duration::from_secs(50);
+pub const SLOW_LISTING_THRESHOLD: Duration = Duration::from_secs(50);
 
 /// The age at which a backup proof that is still needed is renewed by a new listing.
-const RENEW_AFTER: Duration = Duration::from_secs(30);
+const PROOF_RENEWAL_AGE: Duration = Duration::from_secs(30);
 
 /// The state of each backup according to the backup catalog, by backup ID.
 pub type BackupChecks = BTreeMap<String, BackupCheck>;
@@ -166,7 +166,7 @@ impl KnownBackups {
     pub(crate) fn is_store_slow(&self) -> bool {
         self.proof
             .as_ref()
-            .is_some_and(|proof| proof.duration > SLOW_LISTING)
+            .is_some_and(|proof| proof.duration > SLOW_LISTING_THRESHOLD)
     }
 }
 
@@ -177,7 +177,7 @@ impl super::Model {
     pub fn needs_listing_after(&self) -> Option<Timestamp> {
         let requests = self.inventory.known_backups.requests.values();
         let newest = requests.map(|request| request.since).max()?;
-        Some(newest.max(self.clock.minus(RENEW_AFTER)))
+        Some(newest.max(self.clock.minus(PROOF_RENEWAL_AGE)))
     }
 }
 
@@ -185,7 +185,10 @@ impl super::Model {
 impl KnownBackups {
     /// Builds a state for tests in which each of `volumes` has requested a proof at 1 ms, and a
     /// listing at 2 ms has returned `checks`.
-    pub(crate) fn proved(volumes: &[ReservationId], checks: BackupChecks) -> Self {
+    pub(crate) fn with_valid_proof(
+        volumes: &[ReservationId],
+        checks: BackupChecks,
+    ) -> Self {
         let mut known = KnownBackups::default();
         let request = ProofRequest {
             since: Timestamp(1),

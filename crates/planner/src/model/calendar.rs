@@ -15,13 +15,13 @@ use super::time::Timestamp;
 
 /// The smallest change of the offset between the monotonic and the wall clock that counts as a
 /// clock step. Smaller changes are noise, since the two clocks cannot be read at the same instant.
-const SMALLEST_STEP_MS: u64 = 1000;
+const MIN_CLOCK_STEP_MS: u64 = 1000;
 
 impl Model {
     /// Records that the wall clock shows `calendar` at the monotonic time `now`.
     pub fn set_calendar(&mut self, now: Timestamp, calendar: Timestamp) {
         let offset = calendar.0.checked_signed_diff(now.0).unwrap_or_default();
-        if offset.abs_diff(self.calendar_offset_ms) >= SMALLEST_STEP_MS {
+        if offset.abs_diff(self.calendar_offset_ms) >= MIN_CLOCK_STEP_MS {
             self.calendar_offset_ms = offset;
         }
     }

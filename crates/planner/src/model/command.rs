@@ -10,7 +10,7 @@ use crate::model::offer::{Hostname, ReservationId};
 use crate::model::overrides::PlanPart;
 use crate::model::plan_command::{PlanCommand, PlanVerb};
 use crate::model::state::{
-    MaintenanceRequest, NewPlace, PreviousTargets, ReplaceOptions, TargetId,
+    MaintenanceRequest, PreviousTargets, ReplaceLocation, ReplaceOptions, TargetId,
     describe_update,
 };
 use crate::model::target::Target;
@@ -171,7 +171,7 @@ impl Command {
 
     /// The replacement of a pod's member, without `--force`.
     #[must_use]
-    pub fn replace(pod: SlotName, place: NewPlace) -> Self {
+    pub fn replace(pod: SlotName, place: ReplaceLocation) -> Self {
         let how = ReplaceOptions {
             place,
             force: false,
@@ -243,9 +243,9 @@ impl fmt::Display for Command {
             Command::ReplacePod { pod, how } => {
                 write!(f, "replace {pod}")?;
                 f.write_str(match how.place {
-                    NewPlace::Any => "",
-                    NewPlace::InPlace => " in place",
-                    NewPlace::Elsewhere => " on another agent",
+                    ReplaceLocation::Any => "",
+                    ReplaceLocation::InPlace => " in place",
+                    ReplaceLocation::Elsewhere => " on another agent",
                 })?;
                 f.write_str(if how.force { " with force" } else { "" })
             }

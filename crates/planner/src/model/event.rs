@@ -6,7 +6,7 @@ use etcd_launch::volume_jobs::VolumeReport;
 use etcd_launch::{Report, RoomReport, SlotName, TrialAnswer};
 
 use super::state::VolumeBackup;
-use crate::model::adoption::NotAdopted;
+use crate::model::adoption::AdoptionRefusal;
 use crate::model::command::Command;
 use crate::model::effect::{EffectId, Outcome};
 use crate::model::observed::{CertificatesSeen, TaskEnd, TaskState, Verification};
@@ -37,7 +37,7 @@ pub enum Event {
     /// A running service was found whose record is lost. This is its new state.
     Adopted(Box<PersistedState>),
     /// Such a service was found, and cannot be taken over yet.
-    NotAdopted(NotAdopted),
+    NotAdopted(AdoptionRefusal),
     /// The master sent offers.
     Offers(Vec<Offer>),
     /// The master withdrew an offer.

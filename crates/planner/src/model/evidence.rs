@@ -29,14 +29,14 @@ pub enum AuthState {
 
 /// What is known of etcd's authentication.
 #[derive(Clone, Debug, Default)]
-pub struct AuthenticationSeen {
+pub struct AuthenticationObservations {
     /// The state that was last read from etcd. `None` if it was not read since the scheduler last
     /// changed the authentication.
     pub(crate) state: Option<AuthState>,
     /// When the scheduler's last change of the authentication ended.
     pub(crate) changed_at: Timestamp,
     /// When etcd last refused a change of the authentication, and why.
-    pub refused: Option<(Timestamp, String)>,
+    pub last_refusal: Option<(Timestamp, String)>,
     /// Whether the password of the user `root` may differ from the one in the target.
     pub(crate) root_password_is_new: bool,
 }
@@ -68,7 +68,7 @@ impl HostHistory {
 
 /// The latest revision of the key space, and when the scheduler first and last read that value.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct RevisionSeen {
+pub(crate) struct ObservedRevision {
     pub(crate) revision: i64,
     pub(crate) first_read_at: Timestamp,
     pub(crate) last_read_at: Timestamp,

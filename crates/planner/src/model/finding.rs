@@ -8,10 +8,10 @@ use crate::model::time::Timestamp;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
     pub(crate) reason: Reason,
-    pub(crate) standing: Standing,
+    pub(crate) liveness: Liveness,
     pub(crate) probe: ProbeResult,
     /// Whether the last read by the member's own executor has failed.
-    pub(crate) fails_executor: bool,
+    pub(crate) has_executor_read_failed: bool,
     /// Since when the scheduler has not seen the member as a healthy voter.
     pub(crate) since: Timestamp,
 }
@@ -51,7 +51,7 @@ pub(crate) enum StopReason {
 /// Whether a member is confirmed to be up, confirmed to be down, or neither. Without an operator's
 /// request, the scheduler treats a member as down only if that is confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum Liveness {
     /// This witness has current proof that the member serves clients, or is the leader of members
     /// that do.
     Up(WitnessKind),
@@ -100,9 +100,9 @@ pub(crate) enum ProbeResult {
 impl Finding {
     pub(crate) const ABSENT: Finding = Finding {
         reason: Reason::Stopped(StopReason::NoSlot),
-        standing: Standing::Down(WitnessKind::Mesos),
+        liveness: Liveness::Down(WitnessKind::Mesos),
         probe: ProbeResult::NotProbed,
-        fails_executor: false,
+        has_executor_read_failed: false,
         since: Timestamp(0),
     };
 
@@ -117,13 +117,13 @@ impl Finding {
 
     /// Whether direct evidence shows that the member does not serve. A report that its peers cannot
     /// reach it is not enough.
-    pub(crate) fn is_ruled_out(self) -> bool {
+    pub(crate) fn is_known_not_serving(self) -> bool {
         self.is_inactive() || self.reason == Reason::AnswersWithoutQuorum
     }
 
     /// Whether there is no direct evidence either that the member serves or that it does not.
     pub(crate) fn is_unknown(self) -> bool {
-        !self.serves() && !self.is_ruled_out()
+        !self.serves() && !self.is_known_not_serving()
     }
 
     /// Whether the member is known to be stopped, not started or unresponsive. A member that
@@ -136,7 +136,7 @@ impl Finding {
     }
 
     pub(crate) fn is_up(self) -> bool {
-        matches!(self.standing, Standing::Up(_))
+        matches!(self.liveness, Liveness::Up(_))
     }
 
     /// Whether the only known problem is that the scheduler or Mesos cannot reach the member, while
@@ -144,19 +144,19 @@ impl Finding {
     pub(crate) fn is_only_cut_off(self) -> bool {
         let has_own_fault = matches!(self.probe, ProbeResult::Faulty(symptom) if symptom != Symptom::WrongIdentity);
         let is_reached_by_others = matches!(
-            self.standing,
-            Standing::Up(_) | Standing::Unconfirmed(HealthUncertainty::PeersConnected)
+            self.liveness,
+            Liveness::Up(_) | Liveness::Unconfirmed(HealthUncertainty::PeersConnected)
         );
         is_reached_by_others
             && !has_own_fault
-            && !self.fails_executor
-            && !self.is_ruled_out()
+            && !self.has_executor_read_failed
+            && !self.is_known_not_serving()
     }
 
     /// Returns since when the member has been down, or `None` unless a witness confirms that it is
     /// down.
     pub(crate) fn down_since(self) -> Option<Timestamp> {
-        matches!(self.standing, Standing::Down(_)).then_some(self.since)
+        matches!(self.liveness, Liveness::Down(_)).then_some(self.since)
     }
 }
 

@@ -59,9 +59,9 @@ pub(crate) struct MemberHistory {
     pub(crate) unavailable_since: Option<Timestamp>,
     /// When the member's unavailability was last explained by planned work, or by a pause of the
     /// scheduler.
-    pub(crate) excused_at: Option<Timestamp>,
+    pub(crate) last_explained_at: Option<Timestamp>,
     /// The generation of the last launch in which the member has served.
-    pub(crate) served_in: Option<PodGeneration>,
+    pub(crate) last_served_generation: Option<PodGeneration>,
     /// When the member last made progress while starting.
     pub(crate) progress_at: Option<Timestamp>,
     /// Since when the scheduler has been stopping the member's task.
@@ -82,7 +82,7 @@ pub(crate) struct MemberHistory {
     pub(crate) other_cluster_answers: bool,
     /// Whether the member list in the member's latest answer differs from the list in its previous
     /// answer.
-    pub(crate) has_new_list: bool,
+    pub(crate) has_member_list_changed: bool,
     /// The time of the last planner pass in which Mesos reported the member's agent as unreachable.
     pub(crate) unreachable_at: Option<Timestamp>,
     /// The periods in which Mesos could not reach the agent of the member's current task.

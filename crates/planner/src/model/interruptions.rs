@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::time::Timestamp;
 
 /// How long gaps in service and elections are remembered.
-pub(crate) const WINDOW: Duration = Duration::from_secs(120);
+pub(crate) const INTERRUPTION_WINDOW: Duration = Duration::from_secs(120);
 /// A series of interruptions is over after this long without another one.
 pub(crate) const QUIET_PERIOD: Duration = Duration::from_secs(45);
 /// The number of recent gaps in service from which they can count as a fault.
@@ -21,7 +21,7 @@ const AGENT_SETTLE_TIME: Duration = Duration::from_secs(20);
 /// The longest interval between two losses of an agent that still counts as recurring. The master
 /// marks an agent as unreachable after 75 s without a reply to its pings by default, and after 300
 /// s on DC/OS.
-const MAX_AGENT_CYCLE: Duration = Duration::from_secs(360);
+const MAX_AGENT_LOSS_INTERVAL: Duration = Duration::from_secs(360);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Interruptions {
@@ -34,13 +34,13 @@ impl Interruptions {
     /// Records one observation of the member. `since` is the start of the failure if the member is
     /// failing, and `None` otherwise. A gap lasts until the first observation with `None`.
     pub(crate) fn record(&mut self, since: Option<Timestamp>, now: Timestamp) {
-        self.record_within(WINDOW, since, now);
+        self.record_within(INTERRUPTION_WINDOW, since, now);
     }
 
     /// Like [`Self::record`], but records whether Mesos currently reports an agent as unreachable,
     /// and keeps a longer history.
     pub(crate) fn record_agent_loss(&mut self, is_lost: bool, now: Timestamp) {
-        self.record_within(3 * MAX_AGENT_CYCLE, is_lost.then_some(now), now);
+        self.record_within(3 * MAX_AGENT_LOSS_INTERVAL, is_lost.then_some(now), now);
     }
 
     /// Returns how often an agent has recently become unreachable, if that is likely to happen
@@ -57,7 +57,8 @@ impl Interruptions {
         let is_recent = now.since(last.end) <= loss_interval + QUIET_PERIOD;
         // A loss that lasts much longer than that interval means that the host itself is down.
         let is_brief = last.end.since(last.start) <= loss_interval + QUIET_PERIOD;
-        let is_current = loss_interval <= MAX_AGENT_CYCLE && is_recent && is_brief;
+        let is_current =
+            loss_interval <= MAX_AGENT_LOSS_INTERVAL && is_recent && is_brief;
         is_current.then_some(self.gaps.len())
     }
 
@@ -118,7 +119,7 @@ impl Interruptions {
 
     /// Returns the numbers of recent gaps in service and of recent elections, if either is high
     /// enough to count as a fault.
-    pub(crate) fn repeated(&self, now: Timestamp) -> Option<(usize, usize)> {
+    pub(crate) fn fault_counts(&self, now: Timestamp) -> Option<(usize, usize)> {
         let (gaps, elections) = (self.gaps.len(), self.elections.len());
         let last_gap = self.gaps.last().map(|gap| &gap.end);
         let is_current = now.since(*last_gap.max(self.elections.last())?) <= QUIET_PERIOD;

@@ -81,7 +81,7 @@ pub(crate) struct Inventory {
     pub(crate) restore_candidate: Option<(u32, super::state::RestoreSource)>,
     /// The etcd version that the update was heading for when the persisted pre-update snapshot was
     /// taken, if known.
-    pub(crate) snapshot_precedes: Option<etcd_launch::EtcdVersion>,
+    pub(crate) snapshot_target_version: Option<etcd_launch::EtcdVersion>,
     /// The state of each volume that a reader task is inspecting, or has inspected.
     pub(crate) readers: BTreeMap<ReservationId, Reader>,
     /// The catalog's state of the backups that hold the data of copies on volumes.
@@ -92,17 +92,17 @@ pub(crate) struct Inventory {
     /// How many bytes of data the executor on each slot's volume has set aside.
     pub(crate) set_aside_bytes: BTreeMap<ReservationId, u64>,
     /// The volumes that the scheduler has asked Mesos to destroy.
-    pub(crate) destroyed: BTreeSet<ReservationId>,
+    pub(crate) destroyed_volumes: BTreeSet<ReservationId>,
     /// The service's tasks as the master lists them, with the cluster ID in each task's labels.
-    pub(crate) labels: TaskListCache,
+    pub(crate) task_list: TaskListCache,
     /// The target for which an operator has allowed the update to continue even if a trial cannot
     /// fetch the new etcd.
-    pub(crate) waived_trials: Option<super::state::TargetId>,
+    pub(crate) trial_waived_for: Option<super::state::TargetId>,
     /// Whether an operator has restored the CAs of the lost persisted state.
     pub(crate) has_restored_cas: bool,
     /// The `node.count` that an adoption needs, if the cluster's member list has more members than
     /// the target allows.
-    pub(crate) needed_count: Option<u16>,
+    pub(crate) required_node_count: Option<u16>,
     /// When the scheduler last discovered another volume or agent. The timeout for reading unread
     /// volumes counts from this time.
     pub(crate) last_discovery_at: Timestamp,
@@ -128,7 +128,7 @@ impl Inventory {
         if !reader.has_listed {
             return None;
         }
-        reader.in_place
+        reader.live_data_member
     }
 
     /// Whether a reader task has listed the volume's data since this scheduler started. An older
@@ -145,10 +145,10 @@ impl Inventory {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reader {
     /// Since when the volume has continuously needed a reader task.
-    pub(crate) wanted_since: Timestamp,
+    pub(crate) needed_since: Timestamp,
     pub(crate) task: Option<ReaderTask>,
     /// The member whose data is in the volume's active data directory, as opposed to set aside.
-    pub(crate) in_place: Option<(MemberId, Holds)>,
+    pub(crate) live_data_member: Option<(MemberId, Holds)>,
     /// The highest pod index in the member list of the database in the active data directory.
     pub(crate) last_pod: Option<PodIndex>,
     /// Whether a reader task has listed the volume's data, and the result is in the persisted table
@@ -156,7 +156,7 @@ pub(crate) struct Reader {
     pub(crate) has_listed: bool,
     /// Whether the reader's listing leaves out the active data directory, because an adoption may
     /// still start a member on it.
-    pub(crate) omits_in_place: bool,
+    pub(crate) omits_live_data: bool,
     /// The state of the export job, which uploads a copy as a backup, in the reader's last report.
     pub(crate) export: Option<Job>,
     pub(crate) failures: Failures,
@@ -172,8 +172,8 @@ pub(crate) struct ReaderTask {
     /// Whether the reader's executor has started, and so accepts requests.
     pub(crate) is_running: bool,
     /// When the reader task last reported, or was launched if it has not reported yet.
-    pub(crate) heard_at: Timestamp,
-    pub(crate) asked_at: Option<Timestamp>,
+    pub(crate) last_report_at: Timestamp,
+    pub(crate) last_request_at: Option<Timestamp>,
 }
 
 impl Reader {

@@ -24,7 +24,7 @@ pub enum MemberStatus {
     /// clients.
     Unobserved {
         /// Why there is no current information.
-        gap: Gap,
+        gap: ObservationGap,
         /// When the member was last seen to serve, as far as the scheduler knows.
         since: Timestamp,
     },
@@ -84,7 +84,7 @@ pub enum Symptom {
 
 /// Why it is not known whether a member serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Gap {
+pub enum ObservationGap {
     /// The scheduler has just started or resumed, and has not probed the member yet.
     NotProbedYet,
     /// The member has not answered for a few seconds, which a busy disk is enough to cause.
@@ -97,11 +97,16 @@ pub enum Gap {
     AgentUnreachable,
 }
 
-impl Gap {
+impl ObservationGap {
     /// Whether this gap in observation also occurs with healthy members, and so is not a fault.
     #[must_use]
     pub fn is_transient(self) -> bool {
-        matches!(self, Gap::NotProbedYet | Gap::MissedProbe | Gap::Election)
+        matches!(
+            self,
+            ObservationGap::NotProbedYet
+                | ObservationGap::MissedProbe
+                | ObservationGap::Election
+        )
     }
 }
 
@@ -143,7 +148,7 @@ impl MemberStatus {
         }
     }
 
-    pub(crate) fn gap(self) -> Option<Gap> {
+    pub(crate) fn gap(self) -> Option<ObservationGap> {
         match self {
             MemberStatus::Unobserved { gap, .. } => Some(gap),
             _ => None,
@@ -165,10 +170,12 @@ impl fmt::Display for MemberStatus {
             MemberStatus::OutOfService { operation } => return operation.fmt(formatter),
             MemberStatus::Failing { symptom, .. } => return symptom.fmt(formatter),
             MemberStatus::Unobserved { gap, .. } => match gap {
-                Gap::NotProbedYet => "has not been checked yet",
-                Gap::MissedProbe => "has missed a health check",
-                Gap::Election => "has no quorum at the moment",
-                Gap::NoAnswer | Gap::AgentUnreachable => "does not answer",
+                ObservationGap::NotProbedYet => "has not been checked yet",
+                ObservationGap::MissedProbe => "has missed a health check",
+                ObservationGap::Election => "has no quorum at the moment",
+                ObservationGap::NoAnswer | ObservationGap::AgentUnreachable => {
+                    "does not answer"
+                }
             },
         };
         formatter.write_str(text)

@@ -9,8 +9,8 @@ use etcd_launch::{
     ClusterId, EtcdSigns, LogPosition, MemberId, Report, SlotName, TrialVerdict,
 };
 
-use crate::model::adoption::NotAdopted;
-use crate::model::evidence::{AuthenticationSeen, HostHistory, RevisionSeen};
+use crate::model::adoption::AdoptionRefusal;
+use crate::model::evidence::{AuthenticationObservations, HostHistory, ObservedRevision};
 use crate::model::offer::{
     AgentFacts, AgentId, Bundle, Megabytes, Offer, OfferId, ReservationId,
     ReservedBundle, TaskId,
@@ -35,7 +35,7 @@ pub struct Observed {
     /// When the last event of the subscription came.
     pub(crate) master_heard_at: Option<Timestamp>,
     /// Why a running service was not taken over yet.
-    pub not_adopted: Option<NotAdopted>,
+    pub not_adopted: Option<AdoptionRefusal>,
     /// Offers that we hold.
     pub offers: BTreeMap<OfferId, Offer>,
     /// Offers of which we do not know whether the master took them back: the
@@ -78,13 +78,13 @@ pub struct Observed {
     pub target_since: Timestamp,
     /// The newest comparison of what members have.
     pub hashes: Option<HashRound>,
-    pub(crate) revision: Option<RevisionSeen>,
+    pub(crate) revision: Option<ObservedRevision>,
     pub(crate) revisions: RevisionLog,
     pub(crate) host: HostHistory,
     /// When the backup for `backup.restore_from=latest` has last failed its check, and why.
     pub rebuild_failure: Option<(Timestamp, String)>,
     /// etcd's users.
-    pub authentication: AuthenticationSeen,
+    pub authentication: AuthenticationObservations,
     /// Programs of launch configurations that agents cannot fetch, and why not.
     pub not_at_hand: Vec<(Programs, String)>,
     /// When each task was last told to stop.

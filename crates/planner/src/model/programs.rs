@@ -101,7 +101,10 @@ impl PersistedState {
 
     /// The launch configurations of all members, and those that a failed update would return to.
     pub fn launch_configs(&self) -> impl Iterator<Item = &LaunchConfig> {
-        let updating = self.slots().values().filter_map(|slot| slot.updating());
+        let updating = self
+            .slots()
+            .values()
+            .filter_map(|slot| slot.update_attempt());
         let before = updating.filter_map(|updating| updating.previous_config.as_ref());
         self.launch_configs_in_use().chain(before)
     }

@@ -21,7 +21,7 @@ pub(crate) enum Call {
     Decline,
     TearDown,
     ChangeMembership,
-    Disarm,
+    DisarmAlarm,
     Snapshot,
     Downgrade,
     SwitchAuthentication,
@@ -40,14 +40,14 @@ pub(crate) enum OperationKind {
 impl Call {
     /// Returns the backoff for this call, and the number of attempts that are considered normal.
     /// Those attempts are retried after the initial delay, and are not reported as a fault.
-    fn policy(self) -> (Backoff, u32) {
+    fn retry_policy(self) -> (Backoff, u32) {
         match self {
             // One failure is normal, since the offer may have been rescinded in the meantime.
             Call::Operation(..) => (Backoff::from_secs(1, 60), 1),
             Call::Decline | Call::TearDown => (Backoff::from_secs(1, 60), 3),
             // etcd refuses these calls during an election, and for 5 s after a member has
             // connected.
-            Call::ChangeMembership | Call::Disarm => (Backoff::from_secs(2, 20), 6),
+            Call::ChangeMembership | Call::DisarmAlarm => (Backoff::from_secs(2, 20), 6),
             Call::SwitchAuthentication => (Backoff::from_secs(10, 20), 1),
             Call::Snapshot | Call::Downgrade => (Backoff::from_secs(15, 120), 1),
         }
@@ -82,7 +82,11 @@ pub(crate) struct Refusal {
 }
 
 impl Attempts {
-    pub(crate) fn refuse(&mut self, reason: &str, permission: Option<&'static str>) {
+    pub(crate) fn record_refusal(
+        &mut self,
+        reason: &str,
+        permission: Option<&'static str>,
+    ) {
         self.refusal = Some(Refusal {
             reason: reason.to_owned(),
             permission,
@@ -94,11 +98,11 @@ impl Attempts {
     }
 
     pub(crate) fn exceeds_normal_attempts(&self, call: Call) -> bool {
-        self.count > call.policy().1
+        self.count > call.retry_policy().1
     }
 
     pub(crate) fn backoff_ends_at(&self, call: Call) -> Timestamp {
-        let (backoff, normal_attempts) = call.policy();
+        let (backoff, normal_attempts) = call.retry_policy();
         self.last_at
             .plus(backoff.delay(self.count.saturating_sub(normal_attempts) + 1))
     }

@@ -24,12 +24,12 @@ const MIN_GROWTH_WINDOW: Duration = Duration::from_secs(10);
 pub struct HistoryReading {
     pub cluster_id: ClusterId,
     /// The revision of the last compaction, or 1 if there was none.
-    pub oldest: i64,
+    pub oldest_revision: i64,
     /// The current revision.
-    pub newest: i64,
+    pub newest_revision: i64,
     /// The last revision that the continuous backup has stored. `None` if the continuous backup is
     /// off.
-    pub recorded: Option<i64>,
+    pub last_backed_up_revision: Option<i64>,
     pub is_restoring_prefix: bool,
 }
 
@@ -62,7 +62,7 @@ impl RevisionLog {
         }
         self.samples.push_back(Sample {
             at,
-            revision: reading.newest,
+            revision: reading.newest_revision,
             in_use,
         });
         // Keep one sample that is older than five minutes, since it marks where the recent

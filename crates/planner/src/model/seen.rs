@@ -24,10 +24,10 @@ pub struct SlotObservations {
     pub(crate) probes: ProbeHistory,
     /// The latest known position of the member's WAL. It is kept in memory, because the persisted
     /// state is not rewritten for every Raft entry.
-    pub reached: Option<WalHighWaterMark>,
+    pub wal_high_water_mark: Option<WalHighWaterMark>,
     /// How many bytes of the database file are in use, and since when that number has been
     /// unchanged.
-    pub in_use: Option<(u64, Timestamp)>,
+    pub db_bytes_in_use: Option<(u64, Timestamp)>,
     /// How far a learner has caught up, and when it last made progress.
     pub learner: Option<LearnerProgress>,
     /// Why Mesos failed to create the reservation or the volume.
@@ -38,21 +38,21 @@ pub struct SlotObservations {
     /// The executor's latest report of disk usage and free space.
     pub disk_space_report: Option<DiskRoom>,
     /// The executor's latest report of peer links and data files, with its time of arrival.
-    pub health: Option<(Timestamp, HealthReport)>,
+    pub health_report: Option<(Timestamp, HealthReport)>,
     /// The executor's latest report of the jobs on its volume, with its time of arrival.
-    pub volume: Option<(Timestamp, VolumeReport)>,
+    pub volume_report: Option<(Timestamp, VolumeReport)>,
     /// When the scheduler last sent the executor the jobs to run on its volume.
     pub jobs_requested_at: Option<Timestamp>,
     /// The certificates that the member uses.
     pub certificates: Option<CertificatesSeen>,
     /// When the scheduler last asked the executor to renew its certificates.
-    pub renewal_asked: Option<Timestamp>,
+    pub renewal_requested_at: Option<Timestamp>,
     /// Why the scheduler refuses to issue certificates to this member.
-    pub certificates_refused: Option<String>,
+    pub certificate_refusal: Option<String>,
     /// When the scheduler last asked the member to transfer its leadership.
     pub leader_transfer_requested_at: Option<Timestamp>,
     /// When the scheduler asked the task to drain from the load balancers before its stop.
-    pub drained: Option<Timestamp>,
+    pub drain_requested_at: Option<Timestamp>,
     /// The member's health history. Unlike the other fields, it is reset when the reservation gets
     /// a new member.
     pub(crate) history: MemberHistory,
@@ -107,7 +107,7 @@ pub struct Restarts {
     pub last_at: Option<Timestamp>,
     /// The number of crashes in the latest crash series, in which each follows the previous one
     /// closely.
-    pub(crate) in_series: u32,
+    pub(crate) crashes_in_series: u32,
     /// Why etcd or its task ended before the last restart.
     pub(crate) last_reason: String,
 }

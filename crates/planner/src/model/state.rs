@@ -57,7 +57,7 @@ pub use contents::{
 pub use custody::Export;
 pub use desired::{Paused, RestartRequest};
 pub use initiator::Initiator;
-pub(crate) use launch::back_off;
+pub(crate) use launch::backoff_delay;
 pub use launch::{EndKind, Failures, Launch, LaunchEnd, StopCause};
 pub use maintenance::{
     FreeSpace, Maintenance, MaintenanceRequest, Round, RoundEnd, Stage, Step,
@@ -79,7 +79,8 @@ pub use reclaim::{AutomaticRound, Compaction, Reclaim};
 pub use replaced::{ReplacedCluster, ReplacedCopies, Staging};
 pub(crate) use replacement::ReplaceInput;
 pub use replacement::{
-    NewPlace, ReplaceCause, ReplaceMethod, ReplaceOptions, ReplaceRequest, Replacement,
+    ReplaceCause, ReplaceLocation, ReplaceMethod, ReplaceOptions, ReplaceRequest,
+    Replacement,
 };
 pub use restore::{MemberData, Restore, RestoreSource, RestoreStage};
 pub use shutdown::{Shutdown, ShutdownStage};

@@ -26,7 +26,7 @@ pub struct LabelledTask {
     pub is_reachable: bool,
     /// The response of the task's etcd. Only tasks that the persisted state does not know are
     /// queried.
-    pub answer: Option<MemberAnswer>,
+    pub member_response: Option<MemberAnswer>,
 }
 
 impl LabelledTask {
@@ -43,7 +43,7 @@ impl LabelledTask {
             cluster_id,
             started_ms: task.since.0,
             is_reachable: true,
-            answer: None,
+            member_response: None,
         }
     }
 }
@@ -67,7 +67,7 @@ pub(crate) struct TaskListCache {
     pub(crate) listed_at: Timestamp,
     /// The first and the last time since `listed_at` at which a task that is missing from `list`
     /// may have appeared. `None` if the list is up to date.
-    outdated: Option<(Timestamp, Timestamp)>,
+    outdated_period: Option<(Timestamp, Timestamp)>,
 }
 
 impl TaskListCache {
@@ -80,25 +80,25 @@ impl TaskListCache {
 
     /// Since when the task list has been outdated, or `None` if it is up to date.
     pub(crate) fn outdated_since(&self) -> Option<Timestamp> {
-        self.outdated.map(|(first, _)| first)
+        self.outdated_period.map(|(first, _)| first)
     }
 
     pub(crate) fn mark_outdated(&mut self, now: Timestamp) {
         if self.list != TaskList::Unavailable {
-            self.outdated = Some((self.outdated_since().unwrap_or(now), now));
+            self.outdated_period = Some((self.outdated_since().unwrap_or(now), now));
         }
     }
 
     /// Restarts the wait for a task list. Called after a subscription, because no master could be
     /// queried before it.
     pub(crate) fn restart_wait(&mut self, now: Timestamp) {
-        self.outdated = None;
+        self.outdated_period = None;
         self.mark_outdated(now);
     }
 
     /// Stores the result of a task list query that was sent at `requested_at`.
-    pub(crate) fn record(&mut self, list: TaskList, requested_at: Timestamp) {
-        self.outdated
+    pub(crate) fn store_result(&mut self, list: TaskList, requested_at: Timestamp) {
+        self.outdated_period
             .take_if(|(_, last)| *last <= requested_at || list == TaskList::Unavailable);
         (self.list, self.listed_at) = (list, requested_at);
         if self.list == TaskList::Pending {
@@ -106,7 +106,7 @@ impl TaskListCache {
         }
     }
 
-    pub(crate) fn record_end(&mut self, task_id: &TaskId) {
+    pub(crate) fn remove_ended_task(&mut self, task_id: &TaskId) {
         if let TaskList::Listed(tasks) = &mut self.list {
             tasks.retain(|task| task.task_id != *task_id);
         }

@@ -31,7 +31,7 @@ pub enum MissingStep {
 /// # Errors
 ///
 /// Returns an error if a required release is not bundled.
-pub fn steps_before(
+pub fn intermediate_versions(
     running: &[EtcdVersion],
     to: EtcdVersion,
     bundled: &[EtcdVersion],
@@ -56,7 +56,7 @@ pub fn steps_before(
     if let Err(VersionRefusal::PatchFirst { first, .. }) = versions::judge(&[step], to) {
         return Err(MissingStep::Patch(first));
     }
-    let mut steps = steps_before(running, step, bundled)?;
+    let mut steps = intermediate_versions(running, step, bundled)?;
     steps.push(step);
     Ok(steps)
 }
@@ -65,7 +65,7 @@ impl Target {
     /// Returns this target with the etcd binaries of `steps` as intermediate upgrade steps. Each
     /// step uses this target's executor.
     #[must_use]
-    pub fn through(mut self, steps: &[Programs]) -> Target {
+    pub fn with_intermediate_steps(mut self, steps: &[Programs]) -> Target {
         for step in steps.iter().rev() {
             let step = Programs {
                 executor: self.program.executor.clone(),
@@ -78,18 +78,18 @@ impl Target {
     }
 
     /// The binaries of each upgrade step, in order.
-    pub fn all_programs(&self) -> impl Iterator<Item = &Programs> {
+    pub fn all_binaries(&self) -> impl Iterator<Item = &Programs> {
         [&self.program].into_iter().chain(&self.later_programs)
     }
 
     /// The binaries that the members run after the last upgrade step.
-    pub fn final_programs(&self) -> &Programs {
+    pub fn final_binaries(&self) -> &Programs {
         self.later_programs.last().unwrap_or(&self.program)
     }
 
     /// The binaries of all upgrade steps except the last.
-    pub fn intermediate_programs(&self) -> Vec<Programs> {
-        self.all_programs()
+    pub fn intermediate_binaries(&self) -> Vec<Programs> {
+        self.all_binaries()
             .take(self.later_programs.len())
             .cloned()
             .collect()
@@ -107,7 +107,7 @@ impl Target {
 
 impl PersistedState {
     /// The oldest etcd version that a member is launched with.
-    pub fn oldest_etcd(&self) -> Option<EtcdVersion> {
+    pub fn oldest_etcd_version(&self) -> Option<EtcdVersion> {
         self.launch_configs_in_use()
             .filter_map(|config| config.program.version)
             .min()
@@ -120,10 +120,14 @@ impl Model {
     pub fn upgrade_path(&self) -> Vec<EtcdVersion> {
         let steps = self
             .target
-            .all_programs()
+            .all_binaries()
             .filter_map(|binaries| binaries.version);
-        let mut path: Vec<EtcdVersion> =
-            self.state.oldest_etcd().into_iter().chain(steps).collect();
+        let mut path: Vec<EtcdVersion> = self
+            .state
+            .oldest_etcd_version()
+            .into_iter()
+            .chain(steps)
+            .collect();
         path.dedup();
         if path.len() < 2 {
             path.clear();
@@ -139,7 +143,7 @@ impl Model {
                 self.target.begin_next_step();
                 // Each etcd release needs its own canary approval and its own trial run.
                 self.state.overrides_mut().update_approved = None;
-                self.inventory.waived_trials = None;
+                self.inventory.trial_waived_for = None;
             } else {
                 return;
             }
@@ -165,7 +169,10 @@ impl Model {
         let state = &self.state;
         state.cluster().is_formed()
             && state.failed_update(&self.target_id).is_none()
-            && state.slots().values().all(|slot| slot.updating().is_none())
+            && state
+                .slots()
+                .values()
+                .all(|slot| slot.update_attempt().is_none())
             && state
                 .launch_configs_in_use()
                 .all(|config| config.program.has_same_etcd(&self.target.program))
@@ -183,7 +190,11 @@ mod tests {
                     .map(|word| EtcdVersion::parse(word).unwrap()),
             )
         };
-        match steps_before(&versions(running), versions(to)[0], &versions(bundled)) {
+        match intermediate_versions(
+            &versions(running),
+            versions(to)[0],
+            &versions(bundled),
+        ) {
             Ok(steps) => Vec::from_iter(steps.iter().map(ToString::to_string)).join(" "),
             Err(missing) => missing.to_string(),
         }

@@ -18,7 +18,7 @@ pub(crate) struct Wait {
     pub(crate) elapsed: BTreeMap<Code, Duration>,
     /// The reason whose timer has been running since the last planner pass. `None` while the wait
     /// is paused behind other work.
-    pub(crate) running: Option<Code>,
+    pub(crate) running_reason: Option<Code>,
     /// The time of the last planner pass that reported a waiting reason.
     pub(crate) seen_at: Timestamp,
     pub(crate) progress: ProgressMark,
@@ -35,7 +35,7 @@ pub(crate) struct ProgressMark {
     pub(crate) served_in: Option<PodGeneration>,
     /// The applied index of a member that is catching up or, if it does not respond yet, the bytes
     /// of data that it has received.
-    pub(crate) copied: u64,
+    pub(crate) catch_up_progress: u64,
     /// The sum of the completion percentages of all transfers for a restore.
     pub(crate) transferred_percent: u64,
 }

@@ -15,7 +15,7 @@ use crate::model::target::{DiskRequirement, Target};
 
 /// Returns the settings that the pod may be placed with, in order of preference. The list is never
 /// empty.
-pub(super) fn candidates<'m>(
+pub(super) fn candidate_settings<'m>(
     model: &'m Model,
     state: &PersistedState,
     pod: SlotName,
@@ -51,7 +51,7 @@ pub(super) fn candidates<'m>(
 }
 
 /// Whether a new member of the pod may start on this reservation.
-pub(crate) fn accepts(
+pub(crate) fn accepts_reservation(
     model: &Model,
     state: &PersistedState,
     pod: SlotName,
@@ -61,7 +61,7 @@ pub(crate) fn accepts(
     // have failed on another pod.
     let is_proven = placement.notes.was_used && model.suits_place(placement);
     is_proven
-        || candidates(model, state, pod)
+        || candidate_settings(model, state, pod)
             .iter()
             .any(|target| model.suits_target(placement, target))
 }

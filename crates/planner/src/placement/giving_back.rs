@@ -53,7 +53,7 @@ pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
     let voters = voters(draft);
     end_claims(draft, &voters);
     for volume in draft.state.left_volumes().to_vec() {
-        let backups = Backups::of(draft.model, draft.now());
+        let backups = Backups::from_model(draft.model, draft.now());
         if release_guard::permit(Subject::Reservation(&volume), &backups, &voters).is_ok()
             && !is_being_given_back(draft, volume.id())
             && !draft.model.inventory.has_reader_task(volume.id())
@@ -75,7 +75,7 @@ fn end_claims(draft: &mut Draft<'_>, voters: &Voters) {
     // The newest volume of a pod is last.
     for position in (0..draft.state.left_volumes().len()).rev() {
         let volume = &draft.state.left_volumes()[position];
-        if !volume.awaits_replacement() || voters.need_copy_on(volume) {
+        if !volume.awaits_replacement() || voters.needs_safety_backup_from(volume) {
             continue;
         }
         let pod = volume.pod().slot();
@@ -131,7 +131,7 @@ fn release_if_offered(draft: &mut Draft<'_>, volume: &Volume, voters: &Voters) {
         } else {
             Subject::Reservation(volume)
         };
-        let backups = Backups::of(draft.model, draft.now());
+        let backups = Backups::from_model(draft.model, draft.now());
         match release_guard::permit(subject, &backups, voters) {
             Ok(permit)
                 if (is_whole || seen.has_volume && is_rest)
@@ -191,7 +191,7 @@ pub(crate) fn are_looked_for(draft: &Draft<'_>) -> bool {
 /// places. A part of a place is among the declined resources, and is needed again soon.
 pub(crate) fn look_again_after(draft: &Draft<'_>) -> Duration {
     let (left, voters) = (draft.state.left_volumes(), voters(draft));
-    let backups = Backups::of(draft.model, draft.now());
+    let backups = Backups::from_model(draft.model, draft.now());
     let hold =
         |volume| release_guard::permit(Subject::Volume(volume), &backups, &voters).err();
     let mut offered = left
@@ -231,7 +231,7 @@ pub(crate) fn unproved(draft: &Draft<'_>) -> Option<Cause> {
     why.or_else(|| {
         let mut voters = quorum::voters(&draft.state).into_iter();
         let unproved = voters.find(|voter| !has_proved_itself(draft, *voter))?;
-        Some(Cause::Unproved(unproved))
+        Some(Cause::NotHealthyLongEnough(unproved))
     })
 }
 

@@ -78,6 +78,6 @@ pub(crate) fn shortage(slot: &Slot) -> Option<MemoryShortage> {
     Some(MemoryShortage {
         needed,
         limit,
-        enough,
+        suggested_mem: enough,
     })
 }

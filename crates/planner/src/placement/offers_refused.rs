@@ -20,7 +20,7 @@ pub(crate) fn explained(
     let mut others = BTreeMap::new();
     for (agent_id, refusal) in refusals {
         let agent = known.and_then(|agents| agents.get(agent_id));
-        let avoided = draft.state.avoided().get(agent_id);
+        let avoided = draft.state.avoided_agents().get(agent_id);
         match (refusal, agent, avoided) {
             (OfferRefusal::Port { port }, Some(agent), _)
                 if let Some(cause) = port_cause(&draft.state, agent, *port) =>
@@ -89,7 +89,7 @@ fn port_cause(
 }
 
 fn own_place(state: &PersistedState, id: &ReservationId) -> Option<PortCause> {
-    if let Some(slot) = state.slot_with(id) {
+    if let Some(slot) = state.slot_with_reservation(id) {
         return Some(PortCause::OfPod(slot));
     }
     let mut abandoned = state.left_volumes().iter();
@@ -100,7 +100,7 @@ fn own_place(state: &PersistedState, id: &ReservationId) -> Option<PortCause> {
         left.any(|volume| volume.pod() == old.pod() && volume.is_unwritable());
     Some(PortCause::Kept {
         pod: old.pod().slot(),
-        awaits_approval: (state.kept_for_operator().any(|it| it == old)
+        awaits_approval: (state.volumes_retained_for_operator().any(|it| it == old)
             || state.is_held_by_restore(old))
             && !has_unwritable,
     })

@@ -30,7 +30,7 @@ use crate::model::offer::{AgentFacts, Disk, Offer, ReservationId, VolumeId};
 use crate::model::refusal::OfferRefusal;
 use crate::model::retries::OperationKind;
 use crate::model::state::{
-    IdLabel, MembersPhase, Membership, NewPlace, Placement, PlacementStage,
+    IdLabel, MembersPhase, Membership, Placement, PlacementStage, ReplaceLocation,
 };
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
@@ -73,13 +73,13 @@ pub(crate) fn place_pods(draft: &mut Draft<'_>) {
         }
         return;
     }
-    wanting.sort_by_key(|pod| Priority::of(draft, *pod));
+    wanting.sort_by_key(|pod| Priority::for_pod(draft, *pod));
     // A repair takes no offer until its old member has been removed.
     if let Some(busy) =
         repair_without_agent(draft).filter(|repair| !wanting.contains(repair))
     {
-        let repairs =
-            wanting.partition_point(|pod| Priority::of(draft, *pod) == Priority::Repair);
+        let repairs = wanting
+            .partition_point(|pod| Priority::for_pod(draft, *pod) == Priority::Repair);
         for pod in wanting.split_off(repairs) {
             draft.wait(pod, WaitingReason::OneAtATime { busy });
         }
@@ -119,11 +119,11 @@ pub(crate) fn repair_without_agent(draft: &Draft<'_>) -> Option<SlotName> {
         let may_move = slot
             .replacement()
             .request()
-            .is_some_and(|request| request.how.place != NewPlace::InPlace);
+            .is_some_and(|request| request.how.place != ReplaceLocation::InPlace);
         let needs_agent = slot.placement().is_none()
             || (may_move && quorum_loss::is_host_away(draft.model, *pod));
         needs_agent
-            && Priority::of(draft, *pod) == Priority::Repair
+            && Priority::for_pod(draft, *pod) == Priority::Repair
             && plan_order::obstacle_to_repair(&draft.state, *pod).is_none()
     })
 }
@@ -168,7 +168,7 @@ fn place(draft: &mut Draft<'_>, index: SlotName) {
     let offers: Vec<&Offer> = offers.collect();
     // A lost member has no place any more, even if it is not removed yet.
     let spots = elsewhere::spots(&draft.state, index, true);
-    let candidates = fallback::candidates(draft.model, &draft.state, index);
+    let candidates = fallback::candidate_settings(draft.model, &draft.state, index);
     let fitting = candidates.iter().find(|target| {
         let rules = Rules::of(draft, target, index, &spots);
         candidates.len() == 1
@@ -340,7 +340,7 @@ fn describe_room(target: &Target, room: usize, agents: usize) -> String {
 
 fn next_agent_to_be_tried(draft: &Draft<'_>) -> Option<Timestamp> {
     let now = draft.now();
-    let avoided = draft.state.avoided().values();
+    let avoided = draft.state.avoided_agents().values();
     avoided
         .map(|avoided| avoided.until)
         .filter(|until| *until > now)
@@ -380,7 +380,7 @@ fn take(
     };
     draft.refusals.remove(&index);
     let slot = draft.slot_mut(index);
-    slot.assign(placement.clone());
+    slot.assign_reservation(placement.clone());
     let reserve = OfferOperation::Reserve(placement.clone());
     draft.accept(
         index,

@@ -17,7 +17,7 @@ use crate::model::state::{DataCopy, Owner, Volume};
 const MAX_OFFER_GAP: Duration = Duration::from_secs(150);
 
 /// Creates, renews and drops the requests for backup proofs after a planner pass.
-pub(crate) fn record_pass(model: &mut Model) {
+pub(crate) fn update_requests(model: &mut Model) {
     // If Mesos offers a volume again, the volume was not destroyed after all.
     let offered = model
         .state
@@ -25,12 +25,12 @@ pub(crate) fn record_pass(model: &mut Model) {
         .iter()
         .filter(|volume| is_offered(model, volume));
     for id in offered.map(Volume::id).cloned().collect::<Vec<_>>() {
-        model.inventory.destroyed.remove(&id);
+        model.inventory.destroyed_volumes.remove(&id);
     }
-    model.inventory.known_backups.requests = requests(model);
+    model.inventory.known_backups.requests = current_requests(model);
 }
 
-fn requests(model: &Model) -> BTreeMap<(ReservationId, String), ProofRequest> {
+fn current_requests(model: &Model) -> BTreeMap<(ReservationId, String), ProofRequest> {
     let mut requests = BTreeMap::new();
     for volume in model.state.volumes() {
         for copy in &volume.contents().copies {
@@ -39,7 +39,7 @@ fn requests(model: &Model) -> BTreeMap<(ReservationId, String), ProofRequest> {
             };
             let key = (volume.id().clone(), backup.clone());
             let earlier = model.inventory.known_backups.requests.get(&key).copied();
-            if let Some(request) = request(model, volume, copy, earlier) {
+            if let Some(request) = request_for_copy(model, volume, copy, earlier) {
                 requests.insert(key, request);
             }
         }
@@ -47,7 +47,7 @@ fn requests(model: &Model) -> BTreeMap<(ReservationId, String), ProofRequest> {
     requests
 }
 
-fn request(
+fn request_for_copy(
     model: &Model,
     volume: &Volume,
     copy: &DataCopy,
@@ -64,7 +64,8 @@ fn request(
     // Assume a quorum here, because a lost quorum may return at any moment. The release guard
     // checks the real quorum at the time of the deletion.
     let voters = Voters::of(&model.state, true);
-    let permit = release_guard::permit(subject, &Backups::of(model, now), &voters);
+    let permit =
+        release_guard::permit(subject, &Backups::from_model(model, now), &voters);
     if !matches!(
         permit,
         Ok(_) | Err(ReleaseBlocker::Unproved | ReleaseBlocker::SlowStore)
@@ -82,7 +83,7 @@ fn request(
     let earlier_request = earlier_request?;
     let expects_offer = volume.is_unowned()
         && now.since(earlier_request.renewed_at) < MAX_OFFER_GAP
-        && !model.inventory.destroyed.contains(volume.id())
+        && !model.inventory.destroyed_volumes.contains(volume.id())
         && !quorum_loss::is_agent_lost(model, &volume.placement().agent_id);
     expects_offer.then_some(earlier_request)
 }
@@ -101,10 +102,10 @@ pub(super) fn is_offered(model: &Model, volume: &Volume) -> bool {
 /// Whether the executor on a slot's volume has reported `copy` to this scheduler, and can be asked
 /// to delete it.
 pub(crate) fn is_reported(model: &Model, volume: &Volume, copy: &DataCopy) -> bool {
-    let Some(pod) = model.state.slot_with(volume.id()) else {
+    let Some(pod) = model.state.slot_with_reservation(volume.id()) else {
         return false;
     };
-    let Some((_, report)) = &model.seen(pod).volume else {
+    let Some((_, report)) = &model.seen(pod).volume_report else {
         return false;
     };
     let launch = model.state.slots()[pod].running();

@@ -64,7 +64,7 @@ pub(crate) enum Subject<'a> {
 /// What the scheduler knows about the backups at the time of a deletion.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backups<'a> {
-    known: &'a KnownBackups,
+    known_backups: &'a KnownBackups,
     now: Timestamp,
     /// The spare copy and its volume. That copy is kept because its backup exists only in the
     /// scheduler's sandbox.
@@ -72,9 +72,9 @@ pub(crate) struct Backups<'a> {
 }
 
 impl<'a> Backups<'a> {
-    pub(crate) fn of(model: &'a Model, now: Timestamp) -> Self {
+    pub(crate) fn from_model(model: &'a Model, now: Timestamp) -> Self {
         Backups {
-            known: &model.inventory.known_backups,
+            known_backups: &model.inventory.known_backups,
             now,
             spare: spare_copy::find(model),
         }
@@ -87,9 +87,9 @@ pub(crate) struct Voters {
     cluster_state: ClusterState,
     /// The pods that have a lost member, which must never start again. Until that member is removed
     /// from etcd, it may even become a voter.
-    with_lost_member: BTreeSet<PodIndex>,
+    pods_with_lost_member: BTreeSet<PodIndex>,
     /// The replaced clusters whose safety backup is outstanding.
-    unsaved: Vec<ClusterId>,
+    unsaved_cluster_ids: Vec<ClusterId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,7 +104,7 @@ enum ClusterState {
 
 impl Voters {
     pub(crate) fn of(state: &PersistedState, has_quorum: bool) -> Self {
-        let cluster_state = match state.known_cluster() {
+        let cluster_state = match state.formed_cluster_id() {
             Some(cluster) if has_quorum => ClusterState::Serving(cluster),
             Some(cluster) => ClusterState::WithoutQuorum(cluster),
             None if state.lifecycle() == Lifecycle::Absent => ClusterState::NeverFormed,
@@ -116,8 +116,8 @@ impl Voters {
             .filter(|slot| slot.membership().is_lost());
         Voters {
             cluster_state,
-            with_lost_member: lost.map(|slot| slot.pod()).collect(),
-            unsaved: state
+            pods_with_lost_member: lost.map(|slot| slot.pod()).collect(),
+            unsaved_cluster_ids: state
                 .unsaved_clusters()
                 .map(|replaced| replaced.cluster_id)
                 .collect(),
@@ -133,7 +133,7 @@ impl Voters {
     ) -> Result<(), ReleaseBlocker> {
         match self.cluster_state {
             ClusterState::NeverFormed => Ok(()),
-            _ if clusters.any(|cluster| self.unsaved.contains(&cluster)) => {
+            _ if clusters.any(|cluster| self.unsaved_cluster_ids.contains(&cluster)) => {
                 Err(ReleaseBlocker::SafetyBackup)
             }
             ClusterState::Serving(_) => Ok(()),
@@ -144,9 +144,11 @@ impl Voters {
     }
 
     /// Whether a safety backup may still have to be made from this volume.
-    pub(crate) fn need_copy_on(&self, volume: &Volume) -> bool {
+    pub(crate) fn needs_safety_backup_from(&self, volume: &Volume) -> bool {
         let mut copies = volume.contents().copies.iter();
-        copies.any(|copy| copy.is_unsaved() && self.unsaved.contains(&copy.cluster_id))
+        copies.any(|copy| {
+            copy.is_unsaved() && self.unsaved_cluster_ids.contains(&copy.cluster_id)
+        })
     }
 }
 
@@ -278,7 +280,7 @@ pub(crate) fn permit<'a>(
     match subject {
         Subject::Volume(volume) => {
             let (departure, decision) = check_claims(volume, voters)?;
-            check_data(volume, departure, decision, backups.known, voters)?;
+            check_data(volume, departure, decision, backups.known_backups, voters)?;
             if decision != Some(ReleaseDecision::Discard) {
                 for copy in &volume.contents().copies {
                     check_proof(volume, copy, backups)?;
@@ -287,7 +289,7 @@ pub(crate) fn permit<'a>(
         }
         Subject::Reservation(volume) => drop(check_claims(volume, voters)?),
         Subject::Copy(volume, copy) => {
-            check_custody(copy, backups.known, voters)?;
+            check_custody(copy, backups.known_backups, voters)?;
             if copy
                 .found
                 .is_some_and(|found| backups.spare == Some((volume.id(), found)))
@@ -308,8 +310,16 @@ fn check_proof(
 ) -> Result<(), ReleaseBlocker> {
     match copy.backup_id() {
         None => Ok(()),
-        Some(id) if backups.known.is_proved(volume.id(), id, backups.now) => Ok(()),
-        Some(_) if backups.known.is_store_slow() => Err(ReleaseBlocker::SlowStore),
+        Some(id)
+            if backups
+                .known_backups
+                .is_proved(volume.id(), id, backups.now) =>
+        {
+            Ok(())
+        }
+        Some(_) if backups.known_backups.is_store_slow() => {
+            Err(ReleaseBlocker::SlowStore)
+        }
         Some(_) => Err(ReleaseBlocker::Unproved),
     }
 }
@@ -323,11 +333,11 @@ fn check_claims<'a>(
     match volume.owner() {
         Owner::Slot => Err(ReleaseBlocker::InUse),
         Owner::Pod(_, retention) => Err(ReleaseBlocker::Retained(*retention)),
-        _ if voters.with_lost_member.contains(&volume.pod()) => {
+        _ if voters.pods_with_lost_member.contains(&volume.pod()) => {
             Err(ReleaseBlocker::StillMember)
         }
         _ if volume.contents().is_being_saved() => Err(ReleaseBlocker::BeingSaved),
-        _ if voters.need_copy_on(volume) => Err(ReleaseBlocker::SafetyBackup),
+        _ if voters.needs_safety_backup_from(volume) => Err(ReleaseBlocker::SafetyBackup),
         Owner::Nobody(departure, decision) => Ok((departure, *decision)),
     }
 }

@@ -41,7 +41,7 @@ pub(crate) fn reserve_more(
 /// Reserves again the resources, other than the volume, that a slot's reservation has lost, for
 /// example because somebody has unreserved them. The shortfall has to last for a while first,
 /// because a terminating executor returns its share with a delay.
-pub(crate) fn reserve_again(draft: &mut Draft<'_>, pod: SlotName) {
+pub(crate) fn reserve_lost_resources(draft: &mut Draft<'_>, pod: SlotName) {
     let now = draft.now();
     let has_shortfall_lasted = draft.volume_seen(pod).is_some_and(|seen| {
         seen.present && seen.offers > 1 && now.since(seen.since) >= NOT_RESERVED_AFTER

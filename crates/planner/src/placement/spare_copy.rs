@@ -28,7 +28,7 @@ const MARGIN_BYTES: u64 = 512 << 20;
 /// Returns the spare copy and the ID of its volume, or `None` if no copy needs to be kept.
 pub(super) fn find(model: &Model) -> Option<(&ReservationId, KeptData)> {
     let state = &model.state;
-    let newest_replaced = state.replaced().last()?;
+    let newest_replaced = state.replaced_clusters().last()?;
     let mut candidates = Vec::new();
     for (pod, slot) in state.slots().iter() {
         let Some(volume) = slot.volume() else {
@@ -159,7 +159,7 @@ fn next_backup_bytes(model: &Model) -> u64 {
 }
 
 /// Records the size of the set-aside data that a slot's executor has reported.
-pub(crate) fn record_size(model: &mut Model, report: &RoomReport) {
+pub(crate) fn record_set_aside_size(model: &mut Model, report: &RoomReport) {
     let (state, sizes) = (&model.state, &mut model.inventory.set_aside_bytes);
     let pod = state.slot_of_executor(report.pod, report.generation);
     if let Some(volume) = pod.and_then(|pod| state.reservation_of(pod))
@@ -167,7 +167,7 @@ pub(crate) fn record_size(model: &mut Model, report: &RoomReport) {
     {
         sizes.insert(volume.clone(), bytes);
     }
-    sizes.retain(|volume, _| state.slot_with(volume).is_some());
+    sizes.retain(|volume, _| state.slot_with_reservation(volume).is_some());
 }
 
 /// Updates the persisted state after a backup was deleted on purpose. Otherwise the next scheduler
@@ -176,7 +176,7 @@ pub(crate) fn record_size(model: &mut Model, report: &RoomReport) {
 /// If the backup was in a sandbox, the copies that rely on it on the slots' volumes are discarded:
 /// the deletion has ended the backup's pin, and saving them again would use the space that the
 /// deletion was meant to free. The volumes of former voters stop relying on the backup.
-pub(crate) fn follow_deletions(model: &mut Model, checks: &BackupChecks) {
+pub(crate) fn apply_backup_deletions(model: &mut Model, checks: &BackupChecks) {
     for (id, check) in checks {
         if *check != BackupCheck::Deleted {
             continue;

@@ -20,7 +20,7 @@ const SURPLUS_TIMEOUT: Duration = Duration::from_secs(300);
 /// offers contain exactly the unused part of its reservation.
 pub(crate) fn release_surplus(draft: &mut Draft<'_>) {
     for pod in draft.slot_names() {
-        let Some(running_since) = runs_as_recorded_since(draft, pod) else {
+        let Some(running_since) = runs_with_persisted_resources_since(draft, pod) else {
             continue;
         };
         if draft
@@ -89,13 +89,16 @@ pub(crate) fn set_surplus_since(
 /// Returns since when a member's task is known to run with the resources recorded in the persisted
 /// state. Returns `None` if the task is not running, or while other work may change its
 /// reservation.
-fn runs_as_recorded_since(draft: &Draft<'_>, pod: SlotName) -> Option<Timestamp> {
+fn runs_with_persisted_resources_since(
+    draft: &Draft<'_>,
+    pod: SlotName,
+) -> Option<Timestamp> {
     let slot = draft.slot(pod);
     let launch = slot.running()?;
     let task = draft.model.task(pod)?;
     let is_busy = draft.accept_in_flight(pod)
         || draft.accepts.contains_key(&pod)
-        || slot.updating().is_some()
+        || slot.update_attempt().is_some()
         || launch.stop_asked.is_some();
     let is_up = matches!(task.state, TaskState::Starting | TaskState::Running);
     let resize = slot.placement()?.resize.as_ref();
@@ -111,5 +114,5 @@ fn runs_as_recorded_since(draft: &Draft<'_>, pod: SlotName) -> Option<Timestamp>
 pub(crate) fn needs_surplus_offers(draft: &Draft<'_>, pod: SlotName) -> bool {
     let placement = draft.slot(pod).placement();
     placement.is_some_and(|placement| placement.over_since.is_some())
-        && runs_as_recorded_since(draft, pod).is_some()
+        && runs_with_persisted_resources_since(draft, pod).is_some()
 }

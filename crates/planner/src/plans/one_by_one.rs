@@ -81,7 +81,7 @@ fn rolling_step(
 
 /// Whether a pod is being restarted. Some plans restart a pod several times.
 fn is_under_way(model: &Assessment<'_>, index: SlotName, slot: &Slot) -> bool {
-    slot.updating().is_some()
+    slot.update_attempt().is_some()
         || rolling::is_stopping(slot)
         || !model.status(index).is_serving()
 }

@@ -43,7 +43,9 @@ pub(crate) fn begin_while_settling(draft: &mut Draft<'_>, pod: SlotName) {
 pub(crate) fn begin_early(draft: &mut Draft<'_>, pod: SlotName) {
     let voters = quorum::voters(&draft.state);
     let all_serve = voters.iter().all(|voter| draft.status(*voter).is_serving());
-    if all_serve && draft.model.seen(pod).drained.is_none() && leaves_majority(draft, pod)
+    if all_serve
+        && draft.model.seen(pod).drain_requested_at.is_none()
+        && leaves_majority_in_load_balancers(draft, pod)
     {
         drain(draft, pod);
     }
@@ -51,20 +53,23 @@ pub(crate) fn begin_early(draft: &mut Draft<'_>, pod: SlotName) {
 
 /// Returns when a member that was drained but not stopped will be back in the load balancers, or
 /// `None` if it is in them now.
-pub(crate) fn returns_at(model: &Model, pod: SlotName) -> Option<Timestamp> {
+pub(crate) fn back_in_load_balancers_at(
+    model: &Model,
+    pod: SlotName,
+) -> Option<Timestamp> {
     let returns_at = model
         .seen(pod)
-        .drained?
+        .drain_requested_at?
         .plus(DRAIN_EXPIRES_AFTER + DRAIN_TIME);
     (returns_at > model.clock).then_some(returns_at)
 }
 
-fn leaves_majority(draft: &Draft<'_>, pod: SlotName) -> bool {
+fn leaves_majority_in_load_balancers(draft: &Draft<'_>, pod: SlotName) -> bool {
     let voters = quorum::voters(&draft.state);
     let backends = voters.iter().filter(|&&voter| {
         voter != pod
             && draft.status(voter).is_serving()
-            && returns_at(draft.model, voter).is_none()
+            && back_in_load_balancers_at(draft.model, voter).is_none()
     });
     backends.count() >= quorum::majority(voters.len())
 }
@@ -72,14 +77,14 @@ fn leaves_majority(draft: &Draft<'_>, pod: SlotName) -> bool {
 /// Makes a serving member wait if draining it would leave the load balancers without a majority of
 /// the voters, because another member is still drained. That happens if the restart order changes
 /// after an early drain. Returns whether the member has to wait.
-pub(crate) fn wait_for_others(draft: &mut Draft<'_>, pod: SlotName) -> bool {
-    let is_backend =
-        draft.status(pod).is_serving() && returns_at(draft.model, pod).is_none();
-    if !is_backend || leaves_majority(draft, pod) {
+pub(crate) fn wait_for_drained_members(draft: &mut Draft<'_>, pod: SlotName) -> bool {
+    let is_backend = draft.status(pod).is_serving()
+        && back_in_load_balancers_at(draft.model, pod).is_none();
+    if !is_backend || leaves_majority_in_load_balancers(draft, pod) {
         return false;
     }
     for other in quorum::voters(&draft.state) {
-        if let Some(time) = returns_at(draft.model, other) {
+        if let Some(time) = back_in_load_balancers_at(draft.model, other) {
             let why = Cause::NotInLoadBalancers { other };
             draft.wait(pod, WaitingReason::WaitingForOthers { why });
             draft.wake_at(time);
@@ -97,10 +102,10 @@ pub(crate) fn end_if_needed(draft: &mut Draft<'_>) {
         return;
     }
     for pod in voters {
-        let is_needed = returns_at(draft.model, pod).is_some()
+        let is_needed = back_in_load_balancers_at(draft.model, pod).is_some()
             && draft.status(pod).is_serving()
             && !draft.slot(pod).is_stop_requested()
-            && !leaves_majority(draft, pod);
+            && !leaves_majority_in_load_balancers(draft, pod);
         if is_needed && let Some(launch) = draft.model.running(pod) {
             draft.effects.push(Effect::EndDrain {
                 pod,
@@ -114,7 +119,7 @@ pub(crate) fn end_if_needed(draft: &mut Draft<'_>) {
 /// Drains a member from the load balancers, unless an earlier drain is still in effect. Returns
 /// whether the drain needs more time.
 pub(crate) fn drain(draft: &mut Draft<'_>, pod: SlotName) -> bool {
-    let drained_at = draft.model.seen(pod).drained;
+    let drained_at = draft.model.seen(pod).drain_requested_at;
     let is_due =
         drained_at.is_none_or(|since| draft.now().since(since) >= DRAIN_EXPIRES_AFTER);
     let launch = match draft.model.running(pod) {
@@ -136,7 +141,7 @@ pub(super) fn is_in_progress(draft: &mut Draft<'_>, pod: SlotName) -> bool {
     let end = draft
         .model
         .seen(pod)
-        .drained
+        .drain_requested_at
         .map(|since| since.plus(DRAIN_TIME));
     match end {
         Some(end) if end > draft.now() => {

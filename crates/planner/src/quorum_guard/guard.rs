@@ -13,7 +13,7 @@ use crate::health::{
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::effect::Effect;
-use crate::model::member_status::{Gap, MemberStatus, PlannedWork, Symptom};
+use crate::model::member_status::{MemberStatus, ObservationGap, PlannedWork, Symptom};
 use crate::model::observed::MemberSeen;
 use crate::model::offer::{AgentId, TaskId};
 use crate::model::state::{MembersPhase, RestartRequest, Slot, StopCause};
@@ -29,15 +29,15 @@ pub(super) enum StopJustification {
     /// its restart.
     SoleVoter,
     /// The member is a learner, or has been removed.
-    NoVoter,
+    NotVoter,
     /// The task is paused or has ended, or its etcd keeps crashing.
-    NoEtcd,
+    EtcdNotRunning,
     /// The cluster has no quorum anyway, and a restart may restore it.
-    NobodyIsServed,
+    QuorumAlreadyLost,
     /// The cluster has not formed, or an adoption has yet to identify it from the volumes.
     NoCluster,
     /// A restore or another bootstrap replaces the cluster.
-    ClusterEnding,
+    ClusterBeingReplaced,
     Uninstall,
     /// An operator stops the whole cluster, which ends the quorum on purpose.
     Shutdown,
@@ -82,7 +82,7 @@ impl StopPermit {
             pod: self.pod,
             task_id: self.task_id,
             agent_id: self.agent_id,
-            is_short: self.justification == StopJustification::ClusterEnding,
+            is_short: self.justification == StopJustification::ClusterBeingReplaced,
         }
     }
 }
@@ -151,7 +151,7 @@ enum Witnesses {
 }
 
 impl Witnesses {
-    fn see_membership_change(self, model: &Model) -> bool {
+    fn see_unsettled_membership_change(self, model: &Model) -> bool {
         // If a member kept responding until after the last membership change had settled, that
         // change's result has been seen, even though the member no longer responds.
         let settled_at = model
@@ -183,7 +183,8 @@ pub(super) fn permits_for_stray_tasks(
     model: &Assessment<'_>,
 ) -> impl Iterator<Item = StopPermit> {
     let tasks = model.observed.stray_tasks.iter();
-    let tasks = tasks.filter(|(task_id, _)| !other_clusters::is_spared(model, task_id));
+    let tasks = tasks
+        .filter(|(task_id, _)| !other_clusters::is_protected_stray_task(model, task_id));
     tasks.map(|(task_id, agent_id)| StopPermit {
         pod: None,
         task_id: task_id.clone(),
@@ -200,7 +201,7 @@ pub(super) fn unconditional_permit(
 ) -> Option<StopPermit> {
     let (state, slot) = (&draft.state, draft.slot(pod));
     let justification = if state.cluster().phase() == MembersPhase::Stopping {
-        StopJustification::ClusterEnding
+        StopJustification::ClusterBeingReplaced
     } else if state.uninstall().is_some() {
         StopJustification::Uninstall
     } else if state.is_stopped() {
@@ -208,11 +209,11 @@ pub(super) fn unconditional_permit(
     } else if slot.is_stop_requested() {
         StopJustification::AlreadyStopping
     } else if slot.running().is_none_or(|launch| launch.paused) {
-        StopJustification::NoEtcd
+        StopJustification::EtcdNotRunning
     } else if state.cluster().is_identity_unknown() {
         StopJustification::NoCluster
     } else if slot.runs_as_former_member() || member_list::is_proven_learner(draft, pod) {
-        StopJustification::NoVoter
+        StopJustification::NotVoter
     } else {
         return None;
     };
@@ -220,7 +221,7 @@ pub(super) fn unconditional_permit(
 }
 
 /// Returns the permit for a voluntary stop, or why the member has to keep running for now.
-pub(super) fn request_permit(
+pub(super) fn request_stop_permit(
     draft: &Draft<'_>,
     pod: SlotName,
     cause: StopCause,
@@ -228,7 +229,7 @@ pub(super) fn request_permit(
     let (model, state) = (draft.model, &draft.state);
     let has_failed = draft
         .status(pod)
-        .has_failed_for(member_status::DOWN_AFTER, draft.now());
+        .has_failed_for(member_status::DOWN_TIMEOUT, draft.now());
     // A failed member may be restarted or replaced even if Mesos has not reported its task yet.
     let is_repair =
         has_failed && matches!(cause, StopCause::Replace | StopCause::Restart);
@@ -252,7 +253,7 @@ pub(super) fn request_permit(
         } else if let Some(justification) = unresponsive {
             justification
         } else if has_failed && is_idle_without_quorum(draft, pod) {
-            StopJustification::NobodyIsServed
+            StopJustification::QuorumAlreadyLost
         } else if draft.slot(pod).restart() == Some(RestartRequest::Forced) {
             quorum_justification(draft, pod, Witnesses::AlsoExecutors)?
         } else {
@@ -275,7 +276,10 @@ fn replaces_expired_certificate(draft: &Draft<'_>, pod: SlotName) -> bool {
 
 /// Returns why the member must not be taken out of service now, for example for a defragmentation,
 /// or `None` if that is safe.
-pub(crate) fn obstacle(draft: &Draft<'_>, pod: SlotName) -> Option<WaitingReason> {
+pub(crate) fn out_of_service_obstacle(
+    draft: &Draft<'_>,
+    pod: SlotName,
+) -> Option<WaitingReason> {
     quorum_justification(draft, pod, Witnesses::Scheduler).err()
 }
 
@@ -291,7 +295,7 @@ fn quorum_justification(
         return Ok(StopJustification::NoCluster);
     }
     if runs_no_etcd(model, state, pod) {
-        return Ok(StopJustification::NoEtcd);
+        return Ok(StopJustification::EtcdNotRunning);
     }
     if state.staging().is_some() {
         return Err(WaitingReason::RestoreIsStaging);
@@ -305,11 +309,11 @@ fn quorum_justification(
         other != pod && witnesses.see_serving(model, other)
     });
     let is_unprobed =
-        |pod: &SlotName| model.status(*pod).gap() == Some(Gap::NotProbedYet);
+        |pod: &SlotName| model.status(*pod).gap() == Some(ObservationGap::NotProbedYet);
     if count.allows_stop().is_err()
         && let Some(unprobed) = state.slots().names().find(is_unprobed)
     {
-        let why = Cause::NotAsked(unprobed);
+        let why = Cause::NotProbedYet(unprobed);
         return Err(WaitingReason::WaitingForOthers { why });
     }
     count.allows_stop()?;
@@ -320,10 +324,10 @@ fn quorum_justification(
         return Err(WaitingReason::OneAtATime { busy });
     }
     if draft.effects.iter().any(Effect::changes_members)
-        || witnesses.see_membership_change(model)
+        || witnesses.see_unsettled_membership_change(model)
     {
         return Err(WaitingReason::MembershipUnsettled {
-            why: Cause::ChangeNotShown,
+            why: Cause::MembershipChangeNotListed,
         });
     }
     Ok(if count.is_majority() {
@@ -360,17 +364,17 @@ fn is_restarting_or_joining(
     let has_fault_of_its_own = || {
         let status = model.status(pod);
         witnesses == Witnesses::Scheduler
-            && operation(status).is_none()
-            && status.has_failed_for(member_status::DOWN_AFTER, model.clock)
+            && planned_work(status).is_none()
+            && status.has_failed_for(member_status::DOWN_TIMEOUT, model.clock)
     };
-    (is_restarting || slot.membership().joins())
+    (is_restarting || slot.membership().is_joining())
         && slot.paused().is_none()
         && !model.is_unreachable(pod)
         && !planned::is_stop_overdue(model, pod)
         && !has_fault_of_its_own()
 }
 
-fn operation(status: MemberStatus) -> Option<PlannedWork> {
+fn planned_work(status: MemberStatus) -> Option<PlannedWork> {
     match status {
         MemberStatus::OutOfService { operation }
         | MemberStatus::Failing {
@@ -394,7 +398,7 @@ fn unresponsive_justification(
     let model = draft.model;
     let is_silent = draft
         .status(pod)
-        .has_failed_for(member_status::DOWN_AFTER, draft.now())
+        .has_failed_for(member_status::DOWN_TIMEOUT, draft.now())
         && model.finding(pod).is_inactive();
     // Count the members that serve while this member is silent. They evidently do not depend on it,
     // whatever their peer links report.
@@ -406,7 +410,7 @@ fn unresponsive_justification(
     } else if serving.count() >= quorum::majority(quorum::voter_count(&draft.state)) {
         Some(StopJustification::QuorumKept)
     } else {
-        is_idle_without_quorum(draft, pod).then_some(StopJustification::NobodyIsServed)
+        is_idle_without_quorum(draft, pod).then_some(StopJustification::QuorumAlreadyLost)
     }
 }
 
@@ -423,7 +427,8 @@ fn is_idle_without_quorum(draft: &Draft<'_>, pod: SlotName) -> bool {
             let is_stopping = slot.runs()
                 && slot.is_stop_requested()
                 && !planned::is_stop_overdue(draft.model, other);
-            let is_starting = operation(draft.status(other)) == Some(PlannedWork::Start);
+            let is_starting =
+                planned_work(draft.status(other)) == Some(PlannedWork::Start);
             !(is_stopping || is_starting) || !draft.is_reachable(other)
         })
 }

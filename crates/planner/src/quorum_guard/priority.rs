@@ -19,7 +19,7 @@ pub(crate) enum Priority {
 }
 
 impl Priority {
-    pub(crate) fn of(draft: &Draft<'_>, pod: SlotName) -> Priority {
+    pub(crate) fn for_pod(draft: &Draft<'_>, pod: SlotName) -> Priority {
         let slot = draft.slot(pod);
         let has_old_member = !pod.is_leaving() && draft.state.slots().has(pod.leaving());
         let is_missing = slot.is_deployed() && !has_old_member && !slot.votes();

@@ -10,7 +10,7 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::effect::Effect;
 use crate::model::finding::Reason;
-use crate::model::member_status::{Gap, MemberStatus, Symptom};
+use crate::model::member_status::{MemberStatus, ObservationGap, Symptom};
 use crate::model::offer::{Hostname, TaskId};
 use crate::model::state::{PersistedState, Slot, StopCause};
 use crate::reconcile::draft::Draft;
@@ -52,9 +52,9 @@ pub(crate) fn judge(
             MemberStatus::Serving => true,
             // Every answer tells the size in use. A member that has never answered is not just busy.
             MemberStatus::Unobserved {
-                gap: Gap::MissedProbe,
+                gap: ObservationGap::MissedProbe,
                 ..
-            } => model.seen(other).in_use.is_some(),
+            } => model.seen(other).db_bytes_in_use.is_some(),
             MemberStatus::Unobserved { gap, .. } => gap.is_transient(),
             MemberStatus::OutOfService { .. } | MemberStatus::Failing { .. } => false,
         } || model.state.slots().has(other.leaving());
@@ -77,7 +77,7 @@ pub(crate) fn judge(
                 symptom: Symptom::NoLeader,
                 ..
             }
-        ) || model.status(*pod).gap() == Some(Gap::Election)
+        ) || model.status(*pod).gap() == Some(ObservationGap::Election)
     };
     if !(paused.is_empty() && down.iter().all(lacks_leader)) {
         down.retain(|pod| !lacks_leader(pod));
@@ -102,11 +102,11 @@ pub(crate) fn stop(draft: &mut Draft<'_>, index: SlotName, cause: StopCause) {
     if draft.slot(index).is_stop_requested() {
         return stop_at_once(draft, index, cause);
     }
-    match guard::request_permit(draft, index, cause) {
+    match guard::request_stop_permit(draft, index, cause) {
         Err(reason) => {
             draft.poll(index, reason);
         }
-        Ok(_) if super::draining::wait_for_others(draft, index) => {}
+        Ok(_) if super::draining::wait_for_drained_members(draft, index) => {}
         Ok(_) if move_leader_away(draft, index) => {}
         Ok(_) if super::draining::is_in_progress(draft, index) => {
             draft.wait(index, WaitingReason::Stopping);

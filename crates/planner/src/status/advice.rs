@@ -1,7 +1,8 @@
 //! Completes the advice: marks the remedies that would be refused, and gives each fault a next step.
 
 use etcd_conditions::{
-    Action, Category, Code, Condition, Pod, Precondition, Remedy, Verdict, accepted,
+    Action, Category, Code, Condition, Pod, Precondition, Remedy, Verdict,
+    accepted_remedies,
 };
 use etcd_launch::SlotName;
 
@@ -18,7 +19,7 @@ use crate::model::command::Command;
 /// Returns the conditions as operators see them, with their final remedies. The conditions for
 /// overdue waits are added here and not by a check, because they are omitted for a subject that
 /// already has an actionable remedy.
-pub(super) fn complete(
+pub(super) fn with_final_remedies(
     input: &Input<'_>,
     mut conditions: Vec<Condition>,
 ) -> Vec<Condition> {
@@ -39,7 +40,7 @@ pub(super) fn complete(
     conditions.extend(overdue::conditions(input, &conditions));
     checks::sort_by_urgency(&mut conditions);
     for condition in &mut conditions {
-        append_last_remedy(model, condition);
+        append_last_resort_remedy(model, condition);
     }
     advise_on_full_database(model, &mut conditions);
     ensure_next_step(model, &mut conditions);
@@ -49,7 +50,7 @@ pub(super) fn complete(
 
 fn mark_refused(model: &Assessment<'_>, remedies: &mut Vec<Remedy>) {
     for remedy in remedies.iter_mut() {
-        remedy.refused = refusal(model, remedy);
+        remedy.refused = refusal_reason(model, remedy);
     }
     let refused_restart = remedies.iter().position(|remedy| {
         remedy.refused.is_some()
@@ -66,11 +67,11 @@ fn mark_refused(model: &Assessment<'_>, remedies: &mut Vec<Remedy>) {
 
 /// Appends a last-resort remedy that does without the faulty member's host, because the cause of
 /// the fault may be beyond repair.
-fn append_last_remedy(model: &Assessment<'_>, condition: &mut Condition) {
+fn append_last_resort_remedy(model: &Assessment<'_>, condition: &mut Condition) {
     let Some(pod) = faulty_member(model, condition) else {
         return;
     };
-    let mut actions = accepted(&condition.remedies)
+    let mut actions = accepted_remedies(&condition.remedies)
         .iter()
         .flat_map(|remedy| &remedy.actions);
     let has_last_resort = actions
@@ -79,7 +80,7 @@ fn append_last_remedy(model: &Assessment<'_>, condition: &mut Condition) {
         return;
     }
     let remedy = replacement_remedy(model, pod).only_if(Precondition::NothingElseHelps);
-    if refusal(model, &remedy).is_none() {
+    if refusal_reason(model, &remedy).is_none() {
         condition
             .remedies
             .retain(|earlier| earlier.refused.is_none());
@@ -106,7 +107,7 @@ fn faulty_member(model: &Assessment<'_>, condition: &Condition) -> Option<SlotNa
         Code::Degraded | Code::Flapping | Code::RepeatedCrashes => Some(pod),
         // The fault may be at either end of the peer link.
         Code::PeerLinkDown => {
-            let sources = links::failed(model)
+            let sources = links::failed_links(model)
                 .filter(|link| link.to == pod)
                 .map(|link| link.from);
             [pod]
@@ -165,7 +166,7 @@ fn ensure_next_step(model: &Assessment<'_>, conditions: &mut [Condition]) {
     let mut relevant = conditions.to_vec();
     relevant.retain(|condition| !overdue::is_side_issue(condition));
     if relevant.iter().any(Condition::has_next_step)
-        || Verdict::of(&relevant) < Verdict::Attention
+        || Verdict::from_conditions(&relevant) < Verdict::Attention
     {
         return;
     }
@@ -179,7 +180,9 @@ fn ensure_next_step(model: &Assessment<'_>, conditions: &mut [Condition]) {
         else {
             continue;
         };
-        condition.remedies.extend(failing::last_resort(model, pod));
+        condition
+            .remedies
+            .extend(failing::generic_remedy(model, pod));
     }
 }
 
@@ -246,7 +249,7 @@ impl ManualRollback {
 
 /// If the remedy ends with a command that repairs a pod, returns why the scheduler would refuse
 /// that command now.
-fn refusal(model: &Model, remedy: &Remedy) -> Option<String> {
+fn refusal_reason(model: &Model, remedy: &Remedy) -> Option<String> {
     let command = command_for(remedy.actions.last()?)?;
     let is_repair = matches!(
         command,

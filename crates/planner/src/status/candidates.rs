@@ -30,15 +30,16 @@ pub(crate) fn attach(model: &Model, mut outage: Condition) -> Condition {
         || match model.state.lifecycle() {
             Lifecycle::AwaitingSource(_) => true,
             Lifecycle::Adopting => {
-                let doubt = choice::choose(model, &model.state, &ranking).doubt;
+                let doubt =
+                    choice::choose(model, &model.state, &ranking).adoption_uncertainty;
                 doubt.is_some_and(|doubt| doubt != SelectionUncertainty::NoReadableVolume)
             }
             _ => false,
         };
     for copy in copies_to_show(&ranking) {
-        let mut row = describe(copy);
+        let mut row = candidate_row(copy);
         if must_operator_choose {
-            row.action = action(model, &ranking, copy);
+            row.action = recovery_action(model, &ranking, copy);
         }
         outage.candidates.push(row);
     }
@@ -78,7 +79,7 @@ fn copies_to_show(ranking: &Ranking) -> Vec<&KnownCopy> {
 /// them all.
 const MAX_EARLIER_CLUSTERS: usize = 3;
 
-fn describe(copy: &KnownCopy) -> Candidate {
+fn candidate_row(copy: &KnownCopy) -> Candidate {
     let name = match &copy.location {
         Location::Backup(id) => format!("backup {id}"),
         Location::SetAside(volume) => {
@@ -109,7 +110,7 @@ fn describe(copy: &KnownCopy) -> Candidate {
     }
 }
 
-fn action(model: &Model, ranking: &Ranking, copy: &KnownCopy) -> Option<Action> {
+fn recovery_action(model: &Model, ranking: &Ranking, copy: &KnownCopy) -> Option<Action> {
     match (&copy.access, copy.volume()) {
         (Access::Readable, _) => recovery::command(model, ranking, copy).ok(),
         (Access::Unreachable, Some(volume)) => {

@@ -57,10 +57,10 @@ enum Check {
 /// All checks, in the order in which they run. Conditions with the same code and subject are shown
 /// in this order.
 const CHECKS: &[Check] = &[
-    Always(waiting::of_service),
+    Always(waiting::service_conditions),
     Always(control::conditions),
     Managed(outage::conditions),
-    Managed(|input| Vec::from_iter(database::full(input.model))),
+    Managed(|input| Vec::from_iter(database::no_space_condition(input.model))),
     Managed(|input| risks::inconsistent_data(input.model)),
     Managed(|input| clocks::conditions(input.model)),
     Managed(|input| flapping::conditions(input.model)),
@@ -69,21 +69,21 @@ const CHECKS: &[Check] = &[
     Managed(|input| Vec::from_iter(evidence::disputed_member_list(input.model))),
     Managed(|input| settings::conditions(input.model)),
     Managed(|input| risks::conditions(input.model)),
-    Managed(waiting::of_retained_volumes),
+    Managed(waiting::retained_volume_conditions),
     Trusted(|input| refusals::conditions(input.model).collect()),
-    Always(waiting::of_pods),
-    Managed(waiting::of_plans),
+    Always(waiting::pod_conditions),
+    Managed(waiting::plan_conditions),
     Managed(members::conditions),
     Managed(scheduler_host::conditions),
     Trusted(notices::conditions),
-    Always(scheduler::event_loop),
-    Components(|_, facts| scheduler::process(facts)),
-    Components(|_, facts| certificates::of_scheduler(facts)),
+    Always(scheduler::event_loop_conditions),
+    Components(|_, facts| scheduler::process_conditions(facts)),
+    Components(|_, facts| certificates::scheduler_conditions(facts)),
     Components(|_, facts| access::conditions(facts)),
     Components(backups::conditions),
     Components(|model, _| database::reported_errors(model)),
     Components(|model, _| Vec::from_iter(database::near_quota(model))),
-    Components(|model, _| certificates::unrenewed(model)),
+    Components(|model, _| certificates::renewal_warnings(model)),
     Components(|model, facts| etcd::conditions(model, facts)),
     Components(|model, facts| slow_disks::conditions(model, facts)),
     Components(|model, facts| rebuild::conditions(model, facts)),
@@ -106,7 +106,7 @@ pub(super) fn run(input: &Input<'_>) -> Vec<Condition> {
     }
     sort_by_urgency(&mut conditions);
     conditions.dedup_by(|later, first| {
-        later.is_current()
+        later.is_work_or_health()
             && (later.code, &later.subject, &later.cause)
                 == (first.code, &first.subject, &first.cause)
     });
@@ -121,5 +121,5 @@ pub(super) fn sort_by_urgency(conditions: &mut [Condition]) {
 
 /// A condition of the service that one command fixes.
 fn fixable_condition(code: Code, cause: impl Into<String>, fix: Action) -> Condition {
-    Condition::of_service(code, cause).with([Remedy::command("Run", fix)])
+    Condition::of_service(code, cause).with_remedies([Remedy::command("Run", fix)])
 }

@@ -79,7 +79,7 @@ const EXPLANATIONS: &[Explanation] = &[
     Explanation {
         causes: &[Code::CaExpires],
         symptoms: &[Code::CaExpired],
-        applies: |input, _, _| input.model.state.authority().rotation.is_none(),
+        applies: |input, _, _| input.model.state.ca_state().rotation.is_none(),
         effect: Effect::UseRemedies,
     },
     Explanation {
@@ -158,7 +158,9 @@ fn explain(
 fn runs_without_responding(input: &Input<'_>, symptom: &Condition) -> bool {
     symptom.pod().is_some_and(|pod| {
         let slot = &input.model.state.slots()[pod];
-        slot.runs() && slot.updating().is_none() && input.model.status(pod).is_fault()
+        slot.runs()
+            && slot.update_attempt().is_none()
+            && input.model.status(pod).is_fault()
     })
 }
 

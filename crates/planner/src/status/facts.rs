@@ -37,7 +37,7 @@ pub struct SchedulerFacts {
 impl SchedulerFacts {
     /// Returns the facts of a scheduler that has just made `decision`.
     #[must_use]
-    pub fn after(decision: &Decision) -> Self {
+    pub fn from_decision(decision: &Decision) -> Self {
         SchedulerFacts {
             waiting: decision.waiting.clone(),
             service_waiting: decision.service_waiting.clone(),
@@ -55,7 +55,7 @@ pub struct ComponentFacts {
     pub process: ProcessFacts,
     pub access: AccessFacts,
     /// The problems with credential files.
-    pub credentials: Vec<CredentialProblem>,
+    pub credential_problems: Vec<CredentialProblem>,
     pub certificates: CertificateFacts,
     pub standbys: Vec<StandbyFacts>,
     pub backups: BackupStoreFacts,
@@ -107,7 +107,7 @@ pub struct AccessFacts {
     /// Whether the API needs no token.
     pub is_api_open: bool,
     /// If DC/OS accepts every API token, the warning that explains why tokens are not checked.
-    pub unchecked_tokens: Option<String>,
+    pub unchecked_tokens_warning: Option<String>,
     /// Whether the ACLs in ZooKeeper let anyone change the state.
     pub is_state_world_writable: bool,
     /// The other ZooKeeper users with rights on the state.
@@ -115,7 +115,7 @@ pub struct AccessFacts {
     /// Whether `scheduler.client_ca` contains a CA of etcd's clients, or the issuer of such a CA.
     pub shares_client_ca: bool,
     /// The etcd users whose names are the common names of members' certificates.
-    pub users_of_members: BTreeSet<String>,
+    pub users_named_like_members: BTreeSet<String>,
 }
 
 /// A problem with one of the scheduler's credential files.
@@ -222,7 +222,7 @@ pub struct StandbyFacts {
     pub changed_files: Vec<String>,
     /// The options whose secret files differ from the active scheduler's, without preventing a
     /// takeover.
-    pub other_secrets: Vec<String>,
+    pub differing_secrets: Vec<String>,
 }
 
 /// What the backup service knows of its store and its jobs.
@@ -231,14 +231,14 @@ pub struct BackupStoreFacts {
     /// The age of the newest backup, if there is one.
     pub newest_age: Option<Duration>,
     /// Whether backups are still being copied from the sandbox of an earlier scheduler.
-    pub is_fetching: bool,
+    pub is_copying_from_old_sandbox: bool,
     /// Whether the last verified backup could be restored. `None` if no backup has been verified.
     pub last_verification: Option<bool>,
     /// The warnings of the backup catalog, which `backup list` also shows.
     pub warnings: Vec<BackupWarning>,
     /// A message about the backups that were taken before an encryption key was set, if there are
     /// any.
-    pub unencrypted: Option<String>,
+    pub unencrypted_warning: Option<String>,
     /// The ID of a safety backup with writes that the recovered cluster lacks. `None` once its keys
     /// have been restored.
     pub newer_safety_backup: Option<String>,
@@ -288,12 +288,12 @@ pub struct PrefixRestoreFacts {
 #[derive(Clone, Debug)]
 pub struct OverdueBackupJob {
     /// A description of the job, for operators.
-    pub work: String,
+    pub description: String,
     pub cancellation: JobCancellation,
     /// The job has made no progress for at least this long.
     pub deadline: Duration,
     /// The time after which the backup service abandons the job.
-    pub limit: Duration,
+    pub abandon_timeout: Duration,
 }
 
 /// How an operator can cancel a job of the backup service.
@@ -313,7 +313,7 @@ pub enum JobCancellation {
 pub struct RebuildFacts {
     /// Whether the operator has provided the key that encrypts the copies of the persisted state in
     /// the backup store.
-    pub has_key: bool,
+    pub has_encryption_key: bool,
     /// Why the backup store may lack the current CAs and options.
     pub copy_failure: Option<String>,
     /// The options whose files have changed since the operator copied them off the host.
@@ -330,7 +330,7 @@ pub struct RoleFacts {
     /// The unused quota of the role and of its ancestor roles.
     pub headroom: Vec<Headroom>,
     /// The names of the other frameworks in the role, by framework ID.
-    pub neighbours: BTreeMap<String, String>,
+    pub other_frameworks: BTreeMap<String, String>,
 }
 
 /// The unused part of a role's quota for one resource.
@@ -341,7 +341,7 @@ pub struct Headroom {
     /// The resource's name in Mesos.
     pub resource: String,
     /// The unused amount, in CPUs or megabytes.
-    pub left: f64,
+    pub unused: f64,
 }
 
 /// The known data bugs of one etcd version.

@@ -14,10 +14,10 @@ use crate::health::serving::{self, Serving};
 use crate::health::{member_status, quorum, tolerance};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::member_status::{Gap, MemberStatus};
+use crate::model::member_status::{MemberStatus, ObservationGap};
 
 /// The text shown for a member whose last probe response has expired since the last planner pass.
-pub(super) const NOT_CHECKED: &str = "has not been checked lately";
+pub(super) const NOT_CHECKED_MESSAGE: &str = "has not been checked lately";
 
 /// The current health of the members and of their quorum.
 #[derive(Clone, Debug)]
@@ -39,8 +39,8 @@ pub struct Health {
 
 impl Health {
     /// Computes the members' health. `age` is the time since the last planner pass.
-    pub(super) fn of(model: &Assessment<'_>, age: Duration) -> Self {
-        let unmanaged = model.state.unmanaged().iter();
+    pub(super) fn compute(model: &Assessment<'_>, age: Duration) -> Self {
+        let unmanaged = model.state.unmanaged_members().iter();
         let connected = unmanaged.filter(|member| tolerance::is_connected(model, member));
         let voters = quorum::voters(&model.state).into_iter();
         let mut health = Health {
@@ -60,7 +60,7 @@ impl Health {
             leader: quorum::leader(model),
             connected_unmanaged: connected.map(|member| member.member_id).collect(),
         };
-        for pod in expired(model, age) {
+        for pod in pods_with_expired_probes(model, age) {
             health.set_unknown(model, pod);
         }
         health
@@ -68,13 +68,13 @@ impl Health {
 
     fn set_unknown(&mut self, model: &Model, pod: SlotName) {
         let status = MemberStatus::Unobserved {
-            gap: Gap::MissedProbe,
+            gap: ObservationGap::MissedProbe,
             since: model.clock,
         };
         self.members.insert(pod, status);
         self.lag.remove(&pod);
         if let Some(serving) = self.serving.get_mut(&pod) {
-            *serving = Serving::NotKnown(NOT_CHECKED.to_owned());
+            *serving = Serving::Unknown(NOT_CHECKED_MESSAGE.to_owned());
         }
         if self.healthy.remove(&pod) {
             self.tolerated_failures = self.tolerated_failures.saturating_sub(1);
@@ -88,7 +88,10 @@ impl Health {
 
 /// Returns the pods whose probe responses were still valid in the last planner pass, but have
 /// expired now that the pass is `age` old.
-pub fn expired(model: &Model, age: Duration) -> impl Iterator<Item = SlotName> {
+pub fn pods_with_expired_probes(
+    model: &Model,
+    age: Duration,
+) -> impl Iterator<Item = SlotName> {
     model.pods().filter(move |pod| {
         AnswerAge::of(model, *pod).is_some_and(|answer| answer.has_expired_after(age))
     })

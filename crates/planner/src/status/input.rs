@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use etcd_launch::SlotName;
 
 use crate::health::other_clusters;
-use crate::model::adoption::NotAdopted;
+use crate::model::adoption::AdoptionRefusal;
 use crate::model::assessment::Assessment;
 use crate::plans::PlanView;
 use crate::status::checks::scheduler_host::HostTrouble;
@@ -21,7 +21,7 @@ pub(super) struct Input<'a> {
     pub(super) plans: &'a [PlanView],
     pub(super) control: Control,
     /// Trouble on the scheduler's own host that makes its requests to members fail.
-    pub(super) trouble: Option<HostTrouble>,
+    pub(super) host_trouble: Option<HostTrouble>,
 }
 
 /// To what extent the scheduler controls the members. This decides which status checks give valid
@@ -51,7 +51,7 @@ impl<'a> Input<'a> {
         waiting: &'a BTreeMap<SlotName, WaitingReason>,
         plans: &'a [PlanView],
     ) -> Self {
-        let control = Control::of(model, facts);
+        let control = Control::from_model(model, facts);
         let trouble = match control {
             Control::Managed => HostTrouble::find(model),
             _ => None,
@@ -62,13 +62,13 @@ impl<'a> Input<'a> {
             waiting,
             plans,
             control,
-            trouble,
+            host_trouble: trouble,
         }
     }
 }
 
 impl Control {
-    fn of(model: &Assessment<'_>, facts: &SchedulerFacts) -> Self {
+    fn from_model(model: &Assessment<'_>, facts: &SchedulerFacts) -> Self {
         let state = &model.state;
         let is_adoption_held = matches!(
             facts.service_waiting,
@@ -77,13 +77,13 @@ impl Control {
         // If most volumes are missing, the earlier members are known to be down.
         let may_have_members = !matches!(
             model.observed.not_adopted,
-            None | Some(NotAdopted::VolumesMissing { .. })
+            None | Some(AdoptionRefusal::VolumesMissing { .. })
         );
         if other_clusters::is_state_outdated(model) {
             Control::OutdatedState
         } else if is_adoption_held
             && state.is_adopting()
-            && model.inventory.needed_count.is_some()
+            && model.inventory.required_node_count.is_some()
         {
             Control::AdoptionHeld
         } else if may_have_members && !state.has_begun() {

@@ -9,7 +9,7 @@ use crate::model::command::Command;
 use crate::model::offer::Hostname;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::plan_command::PlanVerb;
-use crate::model::state::NewPlace;
+use crate::model::state::ReplaceLocation;
 
 /// Returns the planner command that carries out `action`, or `None` if the planner does not handle
 /// that action.
@@ -20,14 +20,14 @@ pub fn command_for(action: &Action) -> Option<Command> {
         Action::ReplacePod {
             pod,
             elsewhere: false,
-        } => Command::replace(pod.0, NewPlace::Any),
+        } => Command::replace(pod.0, ReplaceLocation::Any),
         Action::ReplacePod {
             pod,
             elsewhere: true,
-        } => Command::replace(pod.0, NewPlace::Elsewhere),
+        } => Command::replace(pod.0, ReplaceLocation::Elsewhere),
         Action::ForceRestartPod { pod } => Command::ForceRestartPod { pod: pod.0 },
         Action::CancelReplacement { pod } => Command::CancelReplace { pod: pod.0 },
-        Action::ResetPod { pod } => Command::replace(pod.0, NewPlace::InPlace),
+        Action::ResetPod { pod } => Command::replace(pod.0, ReplaceLocation::InPlace),
         Action::ResumePod { pod } => Command::ResumePod { pod: pod.0 },
         Action::AgentGone { host } => Command::AgentGone {
             host: Hostname(host.clone()),

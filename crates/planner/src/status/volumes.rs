@@ -8,7 +8,7 @@ use etcd_launch::{ClusterId, LogPosition, SlotName};
 
 use crate::changes::volumes::release;
 use crate::changes::volumes::retained;
-use crate::changes::volumes::save::{self, VolumeState};
+use crate::changes::volumes::save::{self, SaveState};
 use crate::health::quorum;
 use crate::model::Model;
 use crate::model::state::{
@@ -25,11 +25,11 @@ pub struct Row {
     /// The slot that uses the volume. `None` if its pod has left it.
     pub slot: Option<SlotName>,
     /// All data copies that are known to be on the volume, newest last.
-    pub copies: Vec<ShownCopy>,
+    pub copies: Vec<CopyRow>,
     /// Whether the volume may hold more data than `copies` lists.
     pub is_unread: bool,
     /// The progress of saving the volume with `backup create --retained`.
-    pub state: VolumeState,
+    pub state: SaveState,
     /// What `backup create --retained` is waiting for, or why it has failed.
     pub detail: Option<String>,
     /// Whether the release guard would allow destroying the volume now, assuming that a listing of
@@ -46,7 +46,7 @@ pub struct Row {
 
 /// One member's data on a volume, as operators see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ShownCopy {
+pub struct CopyRow {
     /// The cluster that the data belongs to, or `None` if that is not known.
     pub cluster_id: Option<ClusterId>,
     /// The last Raft entry of the data, once an executor has reported it.
@@ -63,8 +63,10 @@ pub fn rows(model: &Model) -> Vec<Row> {
         let state = save::state(model, volume);
         let is_releasable = volume.departure().is_some()
             && release::releasable(model).any(|other| other == volume);
-        let is_deletable =
-            matches!(hold(model, volume), None | Some(ReleaseBlocker::Unproved));
+        let is_deletable = matches!(
+            release_blocker(model, volume),
+            None | Some(ReleaseBlocker::Unproved)
+        );
         // The release command is also shown for a volume that its agent no longer offers, because
         // it gives up such a volume too.
         let is_absent = volume
@@ -80,7 +82,7 @@ pub fn rows(model: &Model) -> Vec<Row> {
             is_unread: volume.contents().is_unread()
                 && volume.has_unsaved_data()
                 && !is_read,
-            slot: model.state.slot_with(volume.id()),
+            slot: model.state.slot_with_reservation(volume.id()),
             detail: state
                 .failure()
                 .map(str::to_owned)
@@ -99,12 +101,12 @@ pub fn rows(model: &Model) -> Vec<Row> {
 /// Whether the scheduler has asked Mesos to destroy the volume, and Mesos has not offered it since.
 /// Returns `false` while its agent is away, because the agent may not have received the request.
 pub(crate) fn is_destroyed(model: &Model, volume: &Volume) -> bool {
-    model.inventory.destroyed.contains(volume.id())
+    model.inventory.destroyed_volumes.contains(volume.id())
         && save::is_agent_listed(model, volume)
 }
 
-fn copies(model: &Model, volume: &Volume) -> Vec<ShownCopy> {
-    let copy_row = |copy: &DataCopy| ShownCopy {
+fn copies(model: &Model, volume: &Volume) -> Vec<CopyRow> {
+    let copy_row = |copy: &DataCopy| CopyRow {
         cluster_id: known_cluster_id(copy.cluster_id),
         last_entry: copy.found.map(|found| found.log_end),
         custody: Some(match &copy.custody {
@@ -115,35 +117,35 @@ fn copies(model: &Model, volume: &Volume) -> Vec<ShownCopy> {
             custody => custody.clone(),
         }),
     };
-    let mut copies: Vec<ShownCopy> =
+    let mut copies: Vec<CopyRow> =
         volume.contents().copies.iter().map(copy_row).collect();
-    let is_new = |own: &ShownCopy| {
+    let is_new = |own: &CopyRow| {
         let is_listed = copies
             .iter()
             .any(|copy| own.cluster_id.is_none() || copy.cluster_id == own.cluster_id);
         !is_listed && volume.fault() != Some(VolumeFault::Missing)
     };
-    copies.extend(of_last_member(model, volume).filter(is_new));
+    copies.extend(last_member_copy(model, volume).filter(is_new));
     copies
 }
 
 /// Returns an entry for the data directory of the volume's current or last member. The persisted
 /// state records no copy for that directory until a restore stops the member or a reader task lists
 /// the volume.
-fn of_last_member(model: &Model, volume: &Volume) -> Option<ShownCopy> {
+fn last_member_copy(model: &Model, volume: &Volume) -> Option<CopyRow> {
     let state = &model.state;
-    if let Some(name) = state.slot_with(volume.id()) {
+    if let Some(name) = state.slot_with_reservation(volume.id()) {
         let slot = &state.slots()[name];
         slot.membership().enrolled()?;
         let found_cluster_id = slot.found_cluster_id();
         if !slot.is_being_compared() {
-            return Some(ShownCopy {
+            return Some(CopyRow {
                 cluster_id: found_cluster_id.or(state.cluster().id()),
                 last_entry: None,
                 custody: None,
             });
         }
-        return Some(ShownCopy {
+        return Some(CopyRow {
             cluster_id: Some(found_cluster_id?),
             last_entry: crate::copies::last_entry(model, name),
             custody: Some(Custody::Unsaved),
@@ -162,12 +164,12 @@ fn of_last_member(model: &Model, volume: &Volume) -> Option<ShownCopy> {
         .former_members()
         .filter_map(|member| known_cluster_id(member.cluster_id))
         .collect();
-    let cluster_id = match state.known_cluster() {
+    let cluster_id = match state.formed_cluster_id() {
         Some(current) if clusters.contains(&current) => Some(current),
         _ if clusters.len() == 1 => clusters.first().copied(),
         _ => None,
     };
-    Some(ShownCopy {
+    Some(CopyRow {
         cluster_id,
         last_entry: None,
         custody: Some(custody),
@@ -186,18 +188,18 @@ fn known_cluster_id(cluster: ClusterId) -> Option<ClusterId> {
     Some(cluster).filter(|cluster| *cluster != ClusterId::UNKNOWN)
 }
 
-fn hold(model: &Model, volume: &Volume) -> Option<ReleaseBlocker> {
+fn release_blocker(model: &Model, volume: &Volume) -> Option<ReleaseBlocker> {
     let voters = Voters::of(&model.state, quorum::is_confirmed(model));
-    let backups = Backups::of(model, model.clock);
+    let backups = Backups::from_model(model, model.clock);
     release_guard::permit(Subject::Volume(volume), &backups, &voters).err()
 }
 
 /// Returns, for each data copy on a slot's volume, why the release guard keeps it. An entry is
 /// `None` if the copy may be deleted.
-fn holds_of_copies(model: &Model, volume: &Volume) -> Vec<Option<ReleaseBlocker>> {
+fn copy_release_blockers(model: &Model, volume: &Volume) -> Vec<Option<ReleaseBlocker>> {
     let blocker = |copy| {
         let voters = Voters::of(&model.state, quorum::is_confirmed(model));
-        let backups = Backups::of(model, model.clock);
+        let backups = Backups::from_model(model, model.clock);
         release_guard::permit(Subject::Copy(volume, copy), &backups, &voters).err()
     };
     volume.contents().copies.iter().map(blocker).collect()
@@ -206,7 +208,7 @@ fn holds_of_copies(model: &Model, volume: &Volume) -> Vec<Option<ReleaseBlocker>
 /// Returns a sentence that explains why a slot's volume keeps replaced data, if the backup store is
 /// the cause.
 pub(crate) fn store_obstacle(model: &Model, volume: &Volume) -> Option<&'static str> {
-    let blockers = holds_of_copies(model, volume);
+    let blockers = copy_release_blockers(model, volume);
     if blockers.contains(&Some(ReleaseBlocker::BackupUnconfirmed)) {
         Some(
             "The volume keeps replaced data until the backup store can be listed and shows its safety backup.",
@@ -223,7 +225,8 @@ pub(crate) fn store_obstacle(model: &Model, volume: &Volume) -> Option<&'static 
 fn outlook_in_slot(model: &Model, volume: &Volume) -> &'static str {
     if let Some(obstacle) = store_obstacle(model, volume) {
         obstacle
-    } else if holds_of_copies(model, volume).contains(&Some(ReleaseBlocker::Spare)) {
+    } else if copy_release_blockers(model, volume).contains(&Some(ReleaseBlocker::Spare))
+    {
         "The volume keeps the replaced data, since its safety backup is only in the scheduler's sandbox. That data is deleted \
          when the backup's pin ends, or when the member or the next restore needs the space."
     } else if volume.contents().copies.iter().any(DataCopy::is_unsaved) {
@@ -240,7 +243,7 @@ pub(crate) fn outlook(model: &Model, volume: &Volume) -> &'static str {
     };
 
     let is_unsaved = save::has_unsaved_data(model, volume);
-    match hold(model, volume) {
+    match release_blocker(model, volume) {
         _ if volume.is_unwritable() => {
             "The volume is unwritable, and is kept until you release it."
         }

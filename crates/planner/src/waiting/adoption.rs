@@ -5,23 +5,23 @@ use std::fmt;
 
 use etcd_conditions::{Action, PlanCommand, Precondition, Remedy, explanation};
 
-use crate::model::adoption::NotAdopted;
+use crate::model::adoption::AdoptionRefusal;
 use crate::model::offer::FrameworkId;
 
-impl fmt::Display for NotAdopted {
+impl fmt::Display for AdoptionRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (cause, remedies) = self.cause_and_remedies();
         f.write_str(&explanation(&cause, &remedies))
     }
 }
 
-impl std::error::Error for NotAdopted {}
+impl std::error::Error for AdoptionRefusal {}
 
-impl NotAdopted {
+impl AdoptionRefusal {
     /// Returns why the service is not adopted, with the remedies. If a remedy has a shell command,
     /// a hint for a secured Mesos follows.
     pub(crate) fn cause_and_remedies(&self) -> (String, Vec<Remedy>) {
-        let (cause, mut remedies) = self.cause_and_steps();
+        let (cause, mut remedies) = self.cause_and_specific_remedies();
         if remedies
             .iter()
             .flat_map(|remedy| &remedy.actions)
@@ -33,28 +33,28 @@ impl NotAdopted {
     }
 
     /// Returns the cause and the remedies that are specific to this variant, without general hints.
-    fn cause_and_steps(&self) -> (String, Vec<Remedy>) {
+    fn cause_and_specific_remedies(&self) -> (String, Vec<Remedy>) {
         let manual = |text: &str| vec![Remedy::manual(text)];
         match self {
-            NotAdopted::HasScheduler(framework) => (
+            AdoptionRefusal::HasScheduler(framework) => (
                 format!("its scheduler is connected to Mesos as framework {framework}"),
                 manual(
                     "To take the service over, stop that scheduler. If its host is dead, restart the leading Mesos master, which \
                      stops no task, or wait up to 20 minutes. A drill needs another Mesos",
                 ),
             ),
-            NotAdopted::SeveralFrameworks(frameworks) => (
+            AdoptionRefusal::SeveralFrameworks(frameworks) => (
                 format!("several frameworks have its name and tasks: {frameworks}"),
                 vec![Remedy::command("Stop the wrong one with", teardown("ID"))],
             ),
-            NotAdopted::AgentsNotRegistered(agents) => (
+            AdoptionRefusal::AgentsNotRegistered(agents) => (
                 format!("agents {agents} are not connected to the new Mesos master yet"),
                 manual(&format!(
                     "Bring back agents {agents}, or wait until the Mesos master marks them unreachable, by default 10 minutes \
                      after its election. Until then, `agent list` and `agent gone` know no host"
                 )),
             ),
-            NotAdopted::VolumesMissing { volumes, running } => {
+            AdoptionRefusal::VolumesMissing { volumes, running } => {
                 let stop = running.as_ref().map(|framework| teardown(&framework.0));
                 let stop_instruction = stop
                     .as_ref()
@@ -80,7 +80,7 @@ impl NotAdopted {
                     ],
                 )
             }
-            NotAdopted::Hidden { what, principal } => (
+            AdoptionRefusal::Hidden { what, principal } => (
                 format!(
                     "the Mesos master does not show all {what} to principal {principal}, so members may run unseen"
                 ),
@@ -93,15 +93,15 @@ impl NotAdopted {
                     }
                 )),
             ),
-            NotAdopted::MemberVolumesUnknown => (
+            AdoptionRefusal::MemberVolumesUnknown => (
                 "the Mesos master does not show which volume each member uses".to_owned(),
                 Vec::new(),
             ),
-            NotAdopted::SeveralClusters => (
+            AdoptionRefusal::SeveralClusters => (
                 "its members belong to several clusters".to_owned(),
                 manual("Stop the wrong ones"),
             ),
-            NotAdopted::CasMissing(framework) => {
+            AdoptionRefusal::CasMissing(framework) => {
                 let stop = teardown(&framework.0);
                 let text = format!(
                     "Or stop the members with {stop}. They start again with their data and this scheduler's CAs. Unless \
@@ -111,7 +111,7 @@ impl NotAdopted {
                     "its members use TLS, and the lost state store had the CAs"
                         .to_owned(),
                     vec![
-                        restore_state_location(),
+                        state_location_remedy(),
                         Remedy::command(
                             "If the backup store has a copy, start with the kept ca.key and backup options, and run",
                             Action::RestoreState,
@@ -120,33 +120,33 @@ impl NotAdopted {
                     ],
                 )
             }
-            NotAdopted::StateCopyFound => (
+            AdoptionRefusal::StateCopyFound => (
                 "this scheduler has no state, and the backup store has the CAs and \
                  options of an earlier installation"
                     .to_owned(),
                 vec![
-                    restore_state_location(),
+                    state_location_remedy(),
                     Remedy::command(
                         "To review and restore them, run",
                         Action::RestoreState,
                     ),
-                    ignore_state(),
+                    ignore_state_remedy(),
                 ],
             ),
-            NotAdopted::StateCopiesUnreadable(why) => (
+            AdoptionRefusal::StateCopiesUnreadable(why) => (
                 format!(
                     "this scheduler has no state, and cannot read the state's copies in the backup store: {why}"
                 ),
                 vec![
                     Remedy::manual("Correct that, and the scheduler continues by itself"),
-                    ignore_state(),
+                    ignore_state_remedy(),
                 ],
             ),
-            NotAdopted::MoreMembers(count) => (
+            AdoptionRefusal::MoreMembers(count) => (
                 "it has more members than node.count".to_owned(),
                 manual(&format!("Start with node.count = {count}")),
             ),
-            NotAdopted::OtherEtcd { running, ours } => (
+            AdoptionRefusal::OtherEtcd { running, ours } => (
                 format!("its members run etcd {running}, and this scheduler has {ours}"),
                 manual(&format!("Start with etcd {}", running.minor_version())),
             ),
@@ -154,9 +154,11 @@ impl NotAdopted {
     }
 }
 
-/// Returns the cause and remedies that replace those of [`NotAdopted::CasMissing`] once `state
+/// Returns the cause and remedies that replace those of [`AdoptionRefusal::CasMissing`] once `state
 /// restore` has restored the CAs and the members still do not respond.
-pub(crate) fn silent_with_restored_cas(framework: &FrameworkId) -> (String, Vec<Remedy>) {
+pub(crate) fn restored_cas_cause_and_remedies(
+    framework: &FrameworkId,
+) -> (String, Vec<Remedy>) {
     let cause = "the CAs are restored, but no member answers, although Mesos lists most of them as running. They \
                  may have lost their quorum, or use a CA from after the restored copy";
     let stop = teardown(&framework.0);
@@ -175,7 +177,7 @@ pub(crate) fn silent_with_restored_cas(framework: &FrameworkId) -> (String, Vec<
 
 /// Advises reverting `scheduler.zookeeper`. A persisted state that seems lost may only be at
 /// another path, and reverting the path costs nothing.
-fn restore_state_location() -> Remedy {
+fn state_location_remedy() -> Remedy {
     Remedy::manual("If scheduler.zookeeper has changed, set it back")
 }
 
@@ -186,7 +188,7 @@ fn teardown(id: &str) -> Action {
     }
 }
 
-fn ignore_state() -> Remedy {
+fn ignore_state_remedy() -> Remedy {
     let text = "For a drill or a new installation, whose new CAs lock out all earlier clients, run";
     Remedy::command(text, Action::IgnoreState).only_if(Precondition::DataNotNeeded)
 }

@@ -6,7 +6,7 @@ use etcd_conditions::{
 use etcd_launch::SlotName;
 
 use super::{MemoryShortage, UNKNOWN_ISSUER, WaitingReason, listed};
-use crate::model::adoption::NotAdopted;
+use crate::model::adoption::AdoptionRefusal;
 use crate::model::offer::{Hostname, TaskId};
 use crate::model::overrides::PlanName;
 use crate::model::state::Initiator;
@@ -35,7 +35,7 @@ impl WaitingReason {
                 // Omit the introduction if no earlier service is known to exist. What the master
                 // hides may be a service, or nothing at all.
                 let introduction = match why {
-                    NotAdopted::Hidden { .. } | NotAdopted::StateCopyFound | NotAdopted::StateCopiesUnreadable(_) => "",
+                    AdoptionRefusal::Hidden { .. } | AdoptionRefusal::StateCopyFound | AdoptionRefusal::StateCopiesUnreadable(_) => "",
                     _ => "an earlier service of this name is not taken over yet: ",
                 };
                 (format!("{introduction}{cause}"), remedies)
@@ -55,8 +55,8 @@ impl WaitingReason {
                 format!("{by} has stopped the cluster"),
                 vec![Remedy::command("To serve clients again, run", Action::StartCluster)],
             ),
-            WaitingReason::Uninstalling { hosts, lost } => uninstalling(hosts, lost),
-            WaitingReason::Uninstalled { left_behind } => uninstalled(left_behind),
+            WaitingReason::Uninstalling { hosts, lost } => uninstalling_advice(hosts, lost),
+            WaitingReason::Uninstalled { left_behind } => uninstalled_advice(left_behind),
             WaitingReason::OffersRefused(refused) => {
                 let causes = refused.causes();
                 let separator = if causes.is_empty() { "" } else { ": " };
@@ -128,13 +128,13 @@ impl WaitingReason {
                     vec![
                         Remedy::manual("Check backup.store and backup.credentials. The scheduler tries again by itself"),
                         Remedy::command("To choose a backup of `backup list`, run", restore),
-                        Remedy::command("To start with an empty cluster instead, run", Action::set(&[("backup.restore_from", "")]))
+                        Remedy::command("To start with an empty cluster instead, run", Action::set_options(&[("backup.restore_from", "")]))
                             .only_if(Precondition::DataNotNeeded),
                     ],
                 )
             }
-            WaitingReason::Unprotected { missing } => unprotected(missing),
-            WaitingReason::ShutOut { is_served, silent } => shut_out(*is_served, &group_by_error(silent)),
+            WaitingReason::Unprotected { missing } => unprotected_advice(missing),
+            WaitingReason::ShutOut { is_served, silent } => shut_out_advice(*is_served, &group_by_error(silent)),
             WaitingReason::RetainedVolume(volume) => volume.cause_and_remedies(),
             WaitingReason::EarlierService { hosts } => (
                 format!("an earlier service of this name has reservations on {}", listed(hosts)),
@@ -143,10 +143,10 @@ impl WaitingReason {
                     Remedy::manual("If its data is not needed, set service.new_cluster").only_if(Precondition::DataNotNeeded),
                 ],
             ),
-            WaitingReason::Paused { pod, by, task } => paused(*pod, by, task.as_ref()),
-            WaitingReason::ClientsSwitch { scheme } => clients_switch(scheme),
-            WaitingReason::ClientsRenew => clients_renew(),
-            WaitingReason::TooLittleMemory(shortage) => too_little_memory(*shortage),
+            WaitingReason::Paused { pod, by, task } => paused_advice(*pod, by, task.as_ref()),
+            WaitingReason::ClientsSwitch { scheme } => scheme_switch_advice(scheme),
+            WaitingReason::ClientsRenew => ca_renewal_advice(),
+            WaitingReason::TooLittleMemory(shortage) => memory_shortage_advice(*shortage),
             other => (other.to_string(), Vec::new()),
         }
     }
@@ -154,27 +154,28 @@ impl WaitingReason {
 
 /// Returns the cause and remedies for a bootstrap that is refused because protections are missing.
 /// The first remedy adds all of them in one update.
-fn unprotected(missing: &[MissingProtection]) -> (String, Vec<Remedy>) {
-    const OPEN: &str = "everyone who reaches the agents could read and delete all keys";
+fn unprotected_advice(missing: &[MissingProtection]) -> (String, Vec<Remedy>) {
+    const OPEN_ACCESS_CAUSE: &str =
+        "everyone who reaches the agents could read and delete all keys";
     let (mut causes, mut settings, mut alternative) = (Vec::new(), Vec::new(), None);
     for protection in missing {
         match protection {
             MissingProtection::Tls => {
-                causes.push(OPEN);
+                causes.push(OPEN_ACCESS_CAUSE);
                 settings.extend([
                     ("etcd.tls_enabled", "true"),
                     ("etcd.client_cert_auth", "true"),
                 ]);
-                let open = Action::set(&[("etcd.tls_enabled", "false")]);
+                let open = Action::set_options(&[("etcd.tls_enabled", "false")]);
                 alternative = Some(Remedy::command(
                     "For a cluster that is open to the network, run",
                     open,
                 ));
             }
             MissingProtection::ClientCertificates => {
-                causes.push(OPEN);
+                causes.push(OPEN_ACCESS_CAUSE);
                 settings.push(("etcd.client_cert_auth", "true"));
-                let open = Action::set(&[("etcd.client_cert_auth", "false")]);
+                let open = Action::set_options(&[("etcd.client_cert_auth", "false")]);
                 alternative = Some(Remedy::command(
                     "For a cluster that is open to the network, run",
                     open,
@@ -197,13 +198,16 @@ fn unprotected(missing: &[MissingProtection]) -> (String, Vec<Remedy>) {
         "no cluster is bootstrapped, since {}",
         causes.join(", and ")
     );
-    let protect = Remedy::command("To protect the cluster, run", Action::set(&settings));
+    let protect = Remedy::command(
+        "To protect the cluster, run",
+        Action::set_options(&settings),
+    );
     (cause, [protect].into_iter().chain(alternative).collect())
 }
 
 /// Returns the cause and remedies for members that do not respond to the scheduler. `has_quorum`
 /// comes from an executor's read, which proves a quorum but not that clients can connect.
-fn shut_out(has_quorum: bool, members: &str) -> (String, Vec<Remedy>) {
+fn shut_out_advice(has_quorum: bool, members: &str) -> (String, Vec<Remedy>) {
     let check = |introduction: &str| {
         let text = format!(
             "{introduction} the network, the firewall and the certificates between the scheduler and the members"
@@ -247,7 +251,10 @@ fn shut_out(has_quorum: bool, members: &str) -> (String, Vec<Remedy>) {
     )
 }
 
-fn uninstalling(hosts: &[Hostname], lost_hosts: &[Hostname]) -> (String, Vec<Remedy>) {
+fn uninstalling_advice(
+    hosts: &[Hostname],
+    lost_hosts: &[Hostname],
+) -> (String, Vec<Remedy>) {
     let mut cause = "the service is being uninstalled".to_owned();
     if !hosts.is_empty() {
         cause += &format!(
@@ -270,7 +277,7 @@ fn uninstalling(hosts: &[Hostname], lost_hosts: &[Hostname]) -> (String, Vec<Rem
     )
 }
 
-fn uninstalled(left_behind: &[Hostname]) -> (String, Vec<Remedy>) {
+fn uninstalled_advice(left_behind: &[Hostname]) -> (String, Vec<Remedy>) {
     let mut remedies = vec![Remedy::manual("Stop the scheduler, then delete its state")];
     if !left_behind.is_empty() {
         remedies.push(Remedy::manual(format!(
@@ -283,7 +290,7 @@ fn uninstalled(left_behind: &[Hostname]) -> (String, Vec<Remedy>) {
 
 /// Returns the cause and remedies for a paused pod. The command to enter the pod uses the task ID,
 /// because a leaving member's task has the same name as its successor's.
-fn paused(
+fn paused_advice(
     pod: SlotName,
     initiator: &Initiator,
     task: Option<&TaskId>,
@@ -301,7 +308,7 @@ fn paused(
     )
 }
 
-fn clients_switch(scheme: &str) -> (String, Vec<Remedy>) {
+fn scheme_switch_advice(scheme: &str) -> (String, Vec<Remedy>) {
     let resume = Action::plan(PlanCommand::Resume, PlanName::SwitchTls);
     let remedy =
         Remedy::command(format!("Move all clients to {scheme}, then run"), resume);
@@ -311,7 +318,7 @@ fn clients_switch(scheme: &str) -> (String, Vec<Remedy>) {
     )
 }
 
-fn clients_renew() -> (String, Vec<Remedy>) {
+fn ca_renewal_advice() -> (String, Vec<Remedy>) {
     let show_ca = Action::Show {
         report: Report::Authority,
     };
@@ -329,7 +336,7 @@ fn clients_renew() -> (String, Vec<Remedy>) {
     )
 }
 
-fn too_little_memory(shortage: MemoryShortage) -> (String, Vec<Remedy>) {
+fn memory_shortage_advice(shortage: MemoryShortage) -> (String, Vec<Remedy>) {
     let limit = shortage.limit;
     let cause = match shortage.needed {
         Some(needed) => {
@@ -337,7 +344,8 @@ fn too_little_memory(shortage: MemoryShortage) -> (String, Vec<Remedy>) {
         }
         None => format!("killed by its memory limit ({limit})"),
     };
-    let raise = Action::set(&[("node.mem", &shortage.enough.0.to_string())]);
+    let raise =
+        Action::set_options(&[("node.mem", &shortage.suggested_mem.0.to_string())]);
     (cause, vec![Remedy::command("Run", raise)])
 }
 

@@ -17,11 +17,11 @@ pub enum Cause {
     #[error("waiting for {0} to be healthy")]
     NotHealthy(SlotName),
     #[error("waiting until {0} has been healthy for 10 s without a break")]
-    Unproved(SlotName),
+    NotHealthyLongEnough(SlotName),
     #[error("waiting for {0} to become a voter")]
     NotVoter(SlotName),
     #[error("waiting for the first answer of {0}")]
-    NotAsked(SlotName),
+    NotProbedYet(SlotName),
     /// The member does not respond. The text is the error of its probe.
     #[error("{0}")]
     Silent(String),
@@ -83,7 +83,7 @@ pub enum Cause {
 
     // Membership changes and the member list.
     #[error("waiting for the member list to show the last change")]
-    ChangeNotShown,
+    MembershipChangeNotListed,
     #[error("waiting for the current member list")]
     NoMemberList,
     #[error("waiting for the other members to form the cluster")]
@@ -169,7 +169,7 @@ pub enum Cause {
         to: EtcdVersion,
     },
     #[error("etcd did not {request}, and is asked again: {why}")]
-    EtcdDidNot { request: String, why: String },
+    EtcdRequestFailed { request: String, why: String },
     #[error("the cluster has to form with etcd {} first, whose data etcd {} cannot read", .own.minor_version(), .to.minor_version())]
     FormsWithNewerEtcd { own: EtcdVersion, to: EtcdVersion },
     #[error("waiting until alarm {} of member {} is cleared", .alarm.kind.as_str(), .alarm.member_id)]
@@ -232,7 +232,7 @@ pub enum Cause {
 
     // A reservation was lost or given up.
     #[error("the pod's reservation is gone")]
-    PlaceGone,
+    ReservationGone,
     #[error("the pod keeps its old member")]
     OldMemberStays,
     #[error("found without a member")]
@@ -259,7 +259,7 @@ pub enum Cause {
     ResourcesNotReserved,
     #[error("the agent has not offered the reserved resources")]
     ResourcesNotOffered,
-    #[error("the volume could not be resized to {size}{}", missing_permission(.refusal.as_deref()))]
+    #[error("the volume could not be resized to {size}{}", missing_permission_suffix(.refusal.as_deref()))]
     VolumeNotResized {
         size: Megabytes,
         refusal: Option<String>,
@@ -271,7 +271,7 @@ impl Cause {
     pub(crate) fn awaited_pod(&self) -> Option<SlotName> {
         match *self {
             Cause::NotHealthy(pod)
-            | Cause::Unproved(pod)
+            | Cause::NotHealthyLongEnough(pod)
             | Cause::NotVoter(pod)
             | Cause::Restarting(pod)
             | Cause::RestartEndsFirst(pod)
@@ -296,7 +296,7 @@ fn fatal_line_suffix(line: Option<&str>) -> String {
         .unwrap_or_default()
 }
 
-fn missing_permission(refusal: Option<&str>) -> String {
+fn missing_permission_suffix(refusal: Option<&str>) -> String {
     refusal
         .map(|why| format!(", which needs the Mesos permission resize_volumes: {why}"))
         .unwrap_or_default()

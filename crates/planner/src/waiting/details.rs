@@ -100,7 +100,7 @@ pub struct ClockSkew {
 
 impl ClockSkew {
     /// Whether two skews are equal after rounding to the precision with which they are displayed.
-    pub(crate) fn rounds_equal(self, other: ClockSkew) -> bool {
+    pub(crate) fn is_equal_when_rounded(self, other: ClockSkew) -> bool {
         self.is_ahead == other.is_ahead && self.rounded() == other.rounded()
     }
 
@@ -134,7 +134,7 @@ pub struct LinkFailure {
     /// The error that the connecting etcd logs.
     pub error: String,
     /// The last connection that the destination's etcd has rejected, according to its log.
-    pub rejected: Option<String>,
+    pub last_rejected_connection: Option<String>,
 }
 
 impl fmt::Display for LinkFailure {
@@ -144,7 +144,7 @@ impl fmt::Display for LinkFailure {
             to,
             peer_url,
             error,
-            rejected,
+            last_rejected_connection: rejected,
         } = self;
         write!(f, "{from} cannot connect to {to} at {peer_url} ({error})")?;
         match rejected {
@@ -162,5 +162,5 @@ pub struct MemoryShortage {
     /// The memory limit of the container.
     pub limit: Megabytes,
     /// A value for `node.mem` with which the next launch should succeed.
-    pub enough: Megabytes,
+    pub suggested_mem: Megabytes,
 }

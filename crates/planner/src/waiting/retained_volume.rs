@@ -70,9 +70,9 @@ pub enum SaveChoice {
 pub struct ReleaseChoice {
     pub pod: SlotName,
     /// The number of the pod's retained volumes.
-    pub volumes: usize,
+    pub volume_count: usize,
     /// The agents on which a volume has to be repaired first.
-    pub unwritable_on: Vec<Hostname>,
+    pub unwritable_hosts: Vec<Hostname>,
     /// Whether one of the volumes cannot be backed up, so that it can be deleted only by discarding
     /// its data.
     pub is_unsavable: bool,
@@ -158,7 +158,7 @@ impl ReleaseChoice {
     pub(crate) fn remedy(&self) -> Remedy {
         let (pod, plan) = (self.pod, PlanName::Decommission);
         let resume = PlanPart::phase(plan, PhaseName::of(plan, pod)).resume_action();
-        let volumes = match self.volumes {
+        let volumes = match self.volume_count {
             1 => "the volume".to_owned(),
             count => format!("ALL {count} retained volumes of {pod}"),
         };
@@ -171,7 +171,7 @@ impl ReleaseChoice {
             (resume, volumes)
         };
         let hosts: Vec<String> = self
-            .unwritable_on
+            .unwritable_hosts
             .iter()
             .map(|host| host.0.clone())
             .collect();

@@ -397,7 +397,7 @@ fn a_volume_that_cannot_be_created_is_looked_for_elsewhere() {
         abandoned.departure().unwrap().why,
         "the agent could not create the volume: OPERATION_FAILED: read-only file system"
     );
-    let avoided = &decision.state.avoided()[&placement.agent_id];
+    let avoided = &decision.state.avoided_agents()[&placement.agent_id];
     assert_eq!(
         (avoided.failures, avoided.until),
         (1, soon.plus(Duration::from_secs(16)))

@@ -8,7 +8,7 @@ use etcd_launch::SlotName;
 use etcd_planner::changes::replacement;
 use etcd_planner::health::assess;
 use etcd_planner::model::adoption::{
-    FoundReservation, FoundService, FoundTask, NotAdopted,
+    AdoptionRefusal, FoundReservation, FoundService, FoundTask,
 };
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::observed::MemberSeen;
@@ -28,12 +28,12 @@ use crate::observing::ObserveAt;
 
 /// Returns what the scheduler finds in a healthy three-member cluster with no procedure in
 /// progress.
-fn found() -> FoundService {
+fn healthy_found_service() -> FoundService {
     let model = service(Parallel, 3);
     let mut found = FoundService {
         framework_id: FrameworkId("f".into()),
         framework_user: "root".into(),
-        reserved_as: None,
+        reservation_framework_id: None,
         reservations: Vec::new(),
         tasks: Vec::new(),
         answers: Vec::new(),
@@ -85,16 +85,16 @@ fn remove_member(found: &mut FoundService, agent: u16) {
     }
 }
 
-fn adopted(found: &FoundService, target: &Target) -> Result<PersistedState, String> {
+fn adopt_state(found: &FoundService, target: &Target) -> Result<PersistedState, String> {
     let id = TargetId("t".into());
     adopt(found, (&id, target), NOW).map_err(|why| why.to_string())
 }
 
 #[track_caller]
-fn check(change: impl FnOnce(&mut FoundService), expected: &str) {
-    let mut found = found();
+fn assert_adoption(change: impl FnOnce(&mut FoundService), expected: &str) {
+    let mut found = healthy_found_service();
     change(&mut found);
-    let text = match adopted(&found, &target(Parallel)) {
+    let text = match adopt_state(&found, &target(Parallel)) {
         Ok(state) => describe_state(&state),
         Err(why) => why,
     };
@@ -130,14 +130,14 @@ fn describe_state(state: &PersistedState) -> String {
 
 #[test]
 fn whatever_was_under_way() {
-    check(
+    assert_adoption(
         |_| {},
         "etcd-0: voter 1 at 10.0.0.0 runs
         etcd-1: voter 2 at 10.0.0.1 runs
         etcd-2: voter 3 at 10.0.0.2 runs",
     );
     // An update has stopped a member.
-    check(
+    assert_adoption(
         |found| {
             found.tasks.remove(1);
             found.answers.remove(1);
@@ -147,7 +147,7 @@ fn whatever_was_under_way() {
         etcd-2: voter 3 at 10.0.0.2 runs",
     );
     // A replacement has reserved resources for the new member.
-    check(
+    assert_adoption(
         |found| add_reservation(found, 1, 7, false),
         "etcd-0: voter 1 at 10.0.0.0 runs
         etcd-1: voter 2 at 10.0.0.1 runs
@@ -156,7 +156,7 @@ fn whatever_was_under_way() {
     );
     // The new member of the replacement is a learner, or already a voter.
     for (is_learner, role) in [(true, "learner"), (false, "voter")] {
-        check(
+        assert_adoption(
             |found| {
                 add_reservation(found, 1, 7, true);
                 add_member(found, 1, 7, is_learner);
@@ -170,7 +170,7 @@ fn whatever_was_under_way() {
         );
     }
     // The old member was removed, and its task is being stopped.
-    check(
+    assert_adoption(
         |found| {
             add_reservation(found, 1, 7, true);
             add_member(found, 1, 7, false);
@@ -182,7 +182,7 @@ fn whatever_was_under_way() {
         etcd-1 has left 10.0.0.1",
     );
     // A host was lost together with the scheduler.
-    check(
+    assert_adoption(
         |found| {
             let lost = &mut found.reservations[2].placement;
             lost.address.clear();
@@ -199,7 +199,7 @@ fn whatever_was_under_way() {
 /// committed.
 #[test]
 fn most_volumes_are_enough() {
-    check(
+    assert_adoption(
         |found| {
             found.tasks.clear();
             found.answers.clear();
@@ -213,12 +213,12 @@ fn most_volumes_are_enough() {
 
 /// Returns the model after an adoption without a quorum, in which the scheduler has to compare the
 /// data on the volumes. The etcd of etcd-2 has not answered yet.
-fn model_that_compares() -> Model {
+fn model_comparing_volumes() -> Model {
     let mut model = service(Parallel, 3);
-    let mut found = found();
+    let mut found = healthy_found_service();
     found.answers.clear();
     found.tasks[2].has_answered = false;
-    model.state = adopted(&found, &model.target).unwrap();
+    model.state = adopt_state(&found, &model.target).unwrap();
     model
 }
 
@@ -227,7 +227,7 @@ fn model_that_compares() -> Model {
 /// serving clients, so it keeps running.
 #[test]
 fn an_etcd_that_just_starts_is_stopped_to_compare_volumes() {
-    let model = model_that_compares();
+    let model = model_comparing_volumes();
     let decision = plan(&model, &turn_at(NOW)).to_string();
     let kills: Vec<&str> = decision.lines().filter(|it| it.contains("kill")).collect();
     assert_eq!(kills.len(), 1, "{decision}");
@@ -238,7 +238,7 @@ fn an_etcd_that_just_starts_is_stopped_to_compare_volumes() {
 /// inspect the volume.
 #[test]
 fn a_paused_task_on_a_compared_volume_gives_way_to_a_reader() {
-    let mut model = model_that_compares();
+    let mut model = model_comparing_volumes();
     let two = model.state.edit_slots().get_mut(SlotName::of(2)).unwrap();
     two.edit_launch().as_mut().unwrap().paused = true;
     let decision = plan(&model, &turn_at(NOW));
@@ -280,7 +280,7 @@ fn started_agents(volumes: &[Volume]) -> Vec<u16> {
             .count(),
         "no volume is forgotten"
     );
-    hosts.started.into_iter().collect()
+    hosts.started_agents.into_iter().collect()
 }
 
 #[test]
@@ -311,14 +311,14 @@ fn a_pod_with_more_volumes_than_slots_has_all_of_them_compared() {
 /// member's data may already be in the newer format.
 #[test]
 fn of_two_versions_the_newer_one_counts() {
-    let mut found = found();
+    let mut found = healthy_found_service();
     found.answers[1].version = "3.6.1".into();
     let mut scheduler_target = target(Parallel);
     scheduler_target.program.version = Some(EtcdVersion::new(3, 6, 1));
-    assert!(adopted(&found, &scheduler_target).is_ok());
+    assert!(adopt_state(&found, &scheduler_target).is_ok());
     scheduler_target.program.version = Some(EtcdVersion::new(3, 5, 30));
     assert!(
-        adopted(&found, &scheduler_target)
+        adopt_state(&found, &scheduler_target)
             .unwrap_err()
             .contains("run etcd 3.6.1")
     );
@@ -326,7 +326,7 @@ fn of_two_versions_the_newer_one_counts() {
 
 #[test]
 fn what_is_not_taken_over() {
-    check(
+    assert_adoption(
         |found| {
             found
                 .answers
@@ -339,7 +339,7 @@ fn what_is_not_taken_over() {
          `plan start recovery`. To delete those volumes instead, with any writes that no backup has, stop the last members with `curl -d frameworkId=f \
          http://MASTER:5050/master/teardown`, and then run `debug reservations --release`. On a secured Mesos, use https:// and add `--cacert CA_FILE -u PRINCIPAL`",
     );
-    check(
+    assert_adoption(
         |found| {
             found.answers.clear();
             found.tasks.clear();
@@ -350,15 +350,15 @@ fn what_is_not_taken_over() {
          `plan start recovery`. To delete those volumes instead, with any writes that no backup has, run `debug reservations --release`",
     );
     // A member's task is not matched to a volume, so an adoption would kill that task.
-    check(
+    assert_adoption(
         |found| drop(found.tasks.remove(1)),
         "the Mesos master does not show which volume each member uses",
     );
-    check(
+    assert_adoption(
         |found| found.answers[2].cluster_id.0 = 7,
         "its members belong to several clusters. Stop the wrong ones",
     );
-    check(
+    assert_adoption(
         |found| {
             add_reservation(found, 3, 3, true);
             add_member(found, 3, 3, false);
@@ -367,7 +367,7 @@ fn what_is_not_taken_over() {
     );
     let mut newer = target(Parallel);
     newer.program.version = Some(EtcdVersion::new(3, 6, 1));
-    let why = adopted(&found(), &newer).unwrap_err();
+    let why = adopt_state(&healthy_found_service(), &newer).unwrap_err();
     assert!(
         why.contains("run etcd 3.5.30, and this scheduler has 3.6.1"),
         "{why}"
@@ -381,9 +381,9 @@ fn a_service_that_was_taken_over_goes_on() {
     let mut original_slots = model.state.slots().clone();
     original_slots
         .values_mut()
-        .for_each(|slot| slot.edit_notes().was_used = true);
+        .for_each(|slot| slot.edit_reservation_flags().was_used = true);
     model.state = PersistedState::new(TargetId("t".into()));
-    let state = adopted(&found(), &model.target).unwrap();
+    let state = adopt_state(&healthy_found_service(), &model.target).unwrap();
     model.apply(Event::Adopted(Box::new(state)), NOW);
     for (index, pod) in original_slots.iter() {
         let adopted_slot = &model.state.slots()[index];
@@ -405,7 +405,7 @@ fn a_service_that_was_taken_over_goes_on() {
     let other = PersistedState::new(TargetId("t".into()));
     model.apply(Event::Adopted(Box::new(other)), NOW);
     assert_eq!(model.state, state_in_use);
-    learns_the_volume_of_a_lost_agent(model);
+    assert_learns_volume_of_lost_agent(model);
 }
 
 /// All tasks have ended, because the framework was torn down or the power failed.
@@ -415,13 +415,13 @@ fn members_start_again_on_their_volumes() {
     let mut original_slots = model.state.slots().clone();
     original_slots
         .values_mut()
-        .for_each(|slot| slot.edit_notes().was_used = true);
-    let mut found = found();
+        .for_each(|slot| slot.edit_reservation_flags().was_used = true);
+    let mut found = healthy_found_service();
     found.tasks.clear();
-    found.reserved_as = Some(FrameworkId("old".into()));
+    found.reservation_framework_id = Some(FrameworkId("old".into()));
     let answer = found.answers.remove(0);
     found.answers.clear();
-    model.state = adopted(&found, &model.target).unwrap();
+    model.state = adopt_state(&found, &model.target).unwrap();
     for pod in model.state.edit_slots().values_mut() {
         let index = pod.name();
         assert_eq!(pod.membership().member_id().unwrap().0, 0);
@@ -445,7 +445,7 @@ fn members_start_again_on_their_volumes() {
 
 /// Checks that the scheduler learns a volume's ID from a later offer. Mesos reports nothing about a
 /// volume while its agent is unreachable.
-fn learns_the_volume_of_a_lost_agent(mut model: Model) {
+fn assert_learns_volume_of_lost_agent(mut model: Model) {
     let current_placement = |model: &mut Model| {
         let pod = model.state.edit_slots().get_mut(SlotName::of(2)).unwrap();
         pod.placement().cloned().unwrap()
@@ -486,7 +486,7 @@ fn what_is_left_is_listed_before_it_is_told() {
     let (id, target) = (TargetId("one".into()), target(Parallel));
     let mut model = Model::new(id.clone(), target, PersistedState::new(id));
     let not_adopted_event = || {
-        Event::NotAdopted(NotAdopted::VolumesMissing {
+        Event::NotAdopted(AdoptionRefusal::VolumesMissing {
             volumes: "etcd-1, etcd-2".into(),
             running: None,
         })
@@ -497,5 +497,8 @@ fn what_is_left_is_listed_before_it_is_told() {
     model.apply(not_adopted_event(), NOW);
     assert!(model.observed.not_adopted.is_some());
     let left = pod(0).placement().cloned().unwrap().reservation_id;
-    assert_eq!(model.state.shown_as_left(), &BTreeSet::from([left]));
+    assert_eq!(
+        model.state.reported_leftover_reservations(),
+        &BTreeSet::from([left])
+    );
 }

@@ -53,7 +53,7 @@ pub(super) fn untried(mut model: Model, update_strategy: DeployStrategy) -> Mode
 /// Load balancers have dropped the member.
 pub(super) fn drained(model: &mut Model, pod: SlotName) {
     let since = Timestamp(model.clock.0 - 3_000);
-    model.update_seen(pod, |seen| seen.drained = Some(since));
+    model.update_seen(pod, |seen| seen.drain_requested_at = Some(since));
 }
 
 /// All have answered for a minute.
@@ -204,7 +204,7 @@ fn a_canary_is_approved_only_once_it_is_healthy() {
         model.state = plan(&model, &turn_at(NOW)).state;
     }
     let mut slots = model.state.slots().values();
-    assert!(slots.any(|slot| slot.updating().is_some()));
+    assert!(slots.any(|slot| slot.update_attempt().is_some()));
     let waiting = plan(&model, &turn_at(NOW)).waiting;
     let codes: Vec<&str> = waiting.values().map(|reason| reason.code()).collect();
     assert_eq!(codes.len(), 3);
@@ -230,7 +230,7 @@ fn a_new_member_gets_the_previous_options_until_the_canary_is_approved() {
         }
         model.state.edit_overrides().update_approved =
             is_approved.then(|| model.target_id.clone());
-        let members = etcd_planner::changes::rollout::predict(&model).members;
+        let members = etcd_planner::changes::rollout::preview_offline(&model).members;
         let restarts_of = |pod| {
             let added = members
                 .iter()
@@ -373,7 +373,7 @@ fn a_paused_step_of_an_update_also_holds_the_member_that_leaves() {
     let is_updated = |model: &Model| {
         let state = plan(model, &turn_at(NOW)).state;
         state.slots()[SlotName::of(1).leaving()]
-            .updating()
+            .update_attempt()
             .is_some()
     };
     assert!(is_updated(&model));

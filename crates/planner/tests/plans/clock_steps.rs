@@ -13,8 +13,8 @@ use super::*;
 const DAY: Duration = Duration::from_secs(86_400);
 const DAY_MS: i64 = 86_400_000;
 
-fn down(sources: &mut Sources) {
-    refused(sources);
+fn etcd_is_down(sources: &mut Sources) {
+    refuse_connections(sources);
     sources.serves_executor = Some(false);
 }
 
@@ -23,13 +23,13 @@ fn down(sources: &mut Sources) {
 fn half_way_to_a_replacement() -> Service {
     let mut service = Service::healthy(3);
     service.model.target.replace_after_ms = Some(60_000);
-    service.pass(30, only(ONE, down));
+    service.run_for(30, only_on(ONE, etcd_is_down));
     assert!(service.slot(ONE).down_since().is_some());
     service
 }
 
 /// Starts a new scheduler from the persisted state, with its wall clock at `now`.
-fn restart(service: &mut Service, now: Timestamp) {
+fn restart_scheduler(service: &mut Service, now: Timestamp) {
     let old = &service.model;
     let stored = old.in_calendar_time(&old.state).into_owned();
     service.model = Model::new(old.target_id.clone(), old.target.clone(), stored);
@@ -40,7 +40,7 @@ fn restart(service: &mut Service, now: Timestamp) {
         master_region: None,
     });
     for pod in (0..3).map(SlotName::of) {
-        service.report(pod, answering(pod));
+        service.report_phase(pod, answering_phase(pod));
     }
 }
 
@@ -49,9 +49,9 @@ fn a_step_neither_hastens_nor_delays_a_replacement() {
     for step in [DAY_MS, -600_000] {
         let mut service = half_way_to_a_replacement();
         service.clock_step_ms = step;
-        service.pass(20, only(ONE, down));
+        service.run_for(20, only_on(ONE, etcd_is_down));
         assert!(!service.slot(ONE).is_to_be_replaced(), "{step}");
-        service.pass(30, only(ONE, down));
+        service.run_for(30, only_on(ONE, etcd_is_down));
         assert!(service.slot(ONE).is_to_be_replaced(), "{step}");
     }
 }
@@ -60,10 +60,10 @@ fn a_step_neither_hastens_nor_delays_a_replacement() {
 fn downtime_that_this_scheduler_has_not_measured_does_not_count() {
     let mut service = half_way_to_a_replacement();
     let tomorrow = service.now.plus(DAY);
-    restart(&mut service, tomorrow);
-    service.pass(55, only(ONE, down));
+    restart_scheduler(&mut service, tomorrow);
+    service.run_for(55, only_on(ONE, etcd_is_down));
     assert!(!service.slot(ONE).is_to_be_replaced());
-    service.pass(10, only(ONE, down));
+    service.run_for(10, only_on(ONE, etcd_is_down));
     assert!(service.slot(ONE).is_to_be_replaced());
 }
 
@@ -71,7 +71,7 @@ fn downtime_that_this_scheduler_has_not_measured_does_not_count() {
 fn the_skew_check_and_stored_times_follow_the_calendar() {
     let mut service = half_way_to_a_replacement();
     service.clock_step_ms = DAY_MS;
-    service.pass(1, only(ONE, down));
+    service.run_for(1, only_on(ONE, etcd_is_down));
     assert!(service.faults().contains(&Code::ClockSkew));
     let model = &service.model;
     let stored = model.in_calendar_time(&model.state);
@@ -85,7 +85,7 @@ fn the_skew_check_and_stored_times_follow_the_calendar() {
     assert_eq!(stored.launch(), slot.launch());
 
     service.clock_step_ms = 0;
-    assert_eq!(service.pass(2, |_, _| {}), Verdict::Healthy);
+    assert_eq!(service.run_for(2, |_, _| {}), Verdict::Healthy);
 }
 
 #[test]
@@ -109,9 +109,9 @@ fn times_from_the_future_are_clamped_at_load_and_keep_their_order() {
         by: "alice".into(),
         is_complete: false,
     });
-    restart(&mut service, now);
+    restart_scheduler(&mut service, now);
     let state = &service.model.state;
-    assert!(state.avoided()[&agent].until <= now.plus(Duration::from_secs(300)));
+    assert!(state.avoided_agents()[&agent].until <= now.plus(Duration::from_secs(300)));
     let requested_at = state.rolling_restart().unwrap().since;
     assert!(
         state.slots()[ONE].launch().unwrap().issued < requested_at && requested_at < now

@@ -27,7 +27,7 @@ fn conditions(run: &mut Run) -> Vec<Condition> {
 }
 
 #[track_caller]
-fn assert_holds(run: &mut Run, code: Code) {
+fn assert_has_condition(run: &mut Run, code: Code) {
     let conditions = conditions(run);
     assert!(
         conditions.iter().any(|condition| condition.code == code),
@@ -40,7 +40,7 @@ fn too_few_agents_are_a_warning() {
     let mut run = Run::new(|_| {});
     let agent = facts(0);
     run.model.observed.agents = Some([(agent.id.clone(), agent)].into());
-    assert_holds(&mut run, Code::NoSpareAgent);
+    assert_has_condition(&mut run, Code::NoSpareAgent);
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn a_binary_is_missing() {
         .push((programs, "no copy".to_owned()));
     let reserved = whole(&run.model.target.needs);
     run.offers(1, Bundle::default(), reserved, true);
-    assert_holds(&mut run, Code::ProgramMissing);
+    assert_has_condition(&mut run, Code::ProgramMissing);
 }
 
 #[test]
@@ -65,16 +65,16 @@ fn a_former_volume_needs_an_operator() {
     let id = placement.reservation_id.clone();
     run.model.state.edit_left_volumes().push(
         Volume::left_by(etcd_launch::PodIndex(1), placement, run.now, "replaced")
-            .for_operator()
+            .retained_for_operator()
             .unread(),
     );
-    assert_holds(&mut run, Code::VolumeUnread);
+    assert_has_condition(&mut run, Code::VolumeUnread);
     run.model
         .state
         .edit_volume(&id)
         .edit_fault()
         .replace(VolumeFault::Unwritable);
-    assert_holds(&mut run, Code::VolumeUnwritable);
+    assert_has_condition(&mut run, Code::VolumeUnwritable);
 }
 
 #[test]
@@ -83,7 +83,8 @@ fn no_advice_releases_an_unwritable_volume_before_its_repair() {
     for agent in [3, 4] {
         let placement = pod(agent).placement().cloned().unwrap();
         run.model.state.edit_left_volumes().push(
-            Volume::left_by(former.pod(), placement, NOW, "replaced").for_operator(),
+            Volume::left_by(former.pod(), placement, NOW, "replaced")
+                .retained_for_operator(),
         );
     }
     let state = &mut run.model.state;
@@ -132,8 +133,8 @@ fn a_full_database_does_not_hide_deleted_files() {
         answer.errors = vec![format!("memberID:{} alarm:NOSPACE ", member_id(0).0)];
     }
     report_deleted_files(&mut run);
-    assert_holds(&mut run, Code::NoSpace);
-    assert_holds(&mut run, Code::DataDeleted);
+    assert_has_condition(&mut run, Code::NoSpace);
+    assert_has_condition(&mut run, Code::DataDeleted);
 }
 
 fn report_deleted_files(run: &mut Run) {

@@ -23,21 +23,21 @@ fn only_the_head_of_a_queue_is_overdue_and_nothing_is_aborted() {
         service.model.target.deploy_strategy,
     ) = (5, Serial);
     let three_members = |_, sources: &mut Sources| answer_of(sources).members.truncate(3);
-    service.pass(119, three_members);
+    service.run_for(119, three_members);
     assert_eq!(service.faults(), []);
-    service.pass(3, three_members);
+    service.run_for(3, three_members);
     service.assert_next_step(
         Code::Overdue,
         "no agent has offered resources yet. Read `debug offers`",
     );
 
     service.effects.clear();
-    service.pass(300, three_members);
+    service.run_for(300, three_members);
     assert_eq!(overdue_pods(&service), [SlotName::of(3)]);
-    assert!(service.count("revive") > 0);
+    assert!(service.effect_count("revive") > 0);
 
     service.model.target.members = 3;
-    service.pass(12, three_members);
+    service.run_for(12, three_members);
     assert_eq!(service.faults(), []);
 }
 
@@ -47,8 +47,8 @@ fn a_deadline_grows_with_the_database_and_restarts_with_progress() {
     for (gibibytes, lag, is_overdue) in [(0, 0, true), (4, 0, false), (0, 100_000, false)]
     {
         let mut service = Service::healthy(3);
-        service.demote(ONE);
-        service.pass(400, |pod, sources| {
+        service.demote_to_learner(ONE);
+        service.run_for(400, |pod, sources| {
             let answer = answer_of(sources);
             answer.db_size_in_use_bytes = gibibytes << 30;
             if pod != ONE {
@@ -71,14 +71,14 @@ fn a_refused_promotion_backs_off_unless_it_is_early() {
         service.membership_outcome = Outcome::Failed {
             why: "etcd's own words".into(),
         };
-        service.demote(ONE);
-        service.pass(
+        service.demote_to_learner(ONE);
+        service.run_for(
             100,
-            only(ONE, move |sources| {
+            only_on(ONE, move |sources| {
                 answer_of(sources).raft_applied_index -= lag
             }),
         );
-        assert_eq!(service.count("promote"), attempts);
+        assert_eq!(service.effect_count("promote"), attempts);
         assert_eq!(
             service.faults(),
             Vec::from_iter(is_fault.then_some(Code::OperationRefused))
@@ -86,7 +86,7 @@ fn a_refused_promotion_backs_off_unless_it_is_early() {
         if is_fault {
             service.assert_next_step(Code::OperationRefused, "etcd's own words");
             service.membership_outcome = Outcome::Done;
-            service.pass(21, |_, _| {});
+            service.run_for(21, |_, _| {});
             assert!(!service.faults().contains(&Code::OperationRefused));
         }
     }

@@ -2,7 +2,7 @@
 //! deleted only when nothing on them is needed any more.
 
 use etcd_planner::changes::agents::{
-    AgentRefusal, HostNeeded, validate_drain, validate_host_deletion,
+    AgentRefusal, HostDeletionBlocker, validate_drain, validate_host_deletion,
 };
 use etcd_planner::changes::replacement;
 use etcd_planner::health::assess;
@@ -10,8 +10,8 @@ use etcd_planner::model::command::Command;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::{AgentFacts, Bundle};
 use etcd_planner::model::state::{
-    AvoidedAgent, Membership, NewPlace, ReplaceMethod, ReplaceOptions, Replacement,
-    Volume,
+    AvoidedAgent, Membership, ReplaceLocation, ReplaceMethod, ReplaceOptions,
+    Replacement, Volume,
 };
 use etcd_planner::waiting::Cause;
 
@@ -63,7 +63,7 @@ fn one_host_is_drained_after_the_other() {
     let mut run = on_six_agents();
     assert!(validate_drain(&run.model, &host(1)).is_ok());
     drain(&mut run, 0);
-    let first = AgentRefusal::NotItsTurn(Cause::JoiningOrLeaving(ZERO));
+    let first = AgentRefusal::OtherChangeInProgress(Cause::JoiningOrLeaving(ZERO));
     for other in [1, 2] {
         assert_eq!(validate_drain(&run.model, &host(other)), Err(first.clone()));
     }
@@ -79,7 +79,7 @@ fn one_host_is_drained_after_the_other() {
     let second = validate_drain(&run.model, &host(1));
     assert_eq!(
         second,
-        Err(AgentRefusal::NotItsTurn(Cause::LastReplacement))
+        Err(AgentRefusal::OtherChangeInProgress(Cause::LastReplacement))
     );
 }
 
@@ -89,13 +89,13 @@ fn one_host_is_drained_after_the_other() {
 fn a_member_that_is_replaced_in_place_does_not_leave_its_host() {
     let mut run = on_six_agents();
     let how = ReplaceOptions {
-        place: NewPlace::InPlace,
+        place: ReplaceLocation::InPlace,
         force: false,
     };
     run.model
         .apply(Command::ReplacePod { pod: ZERO, how }.by("alice"), run.now);
     let refused = validate_drain(&run.model, &host(0));
-    let why = AgentRefusal::NotItsTurn(Cause::JoiningOrLeaving(ZERO));
+    let why = AgentRefusal::OtherChangeInProgress(Cause::JoiningOrLeaving(ZERO));
     assert_eq!(refused, Err(why));
 }
 
@@ -114,27 +114,27 @@ fn whether_a_host_may_be_deleted() {
     fn check(
         agent: u16,
         change: impl FnOnce(&mut Run),
-        expected: Result<(), HostNeeded>,
+        expected: Result<(), HostDeletionBlocker>,
     ) {
         let mut run = on_six_agents();
         change(&mut run);
         assert_eq!(validate_host_deletion(&run.model, &host(agent)), expected);
     }
     check(4, |_| {}, Ok(()));
-    check(0, |_| {}, Err(HostNeeded::HasMember(ZERO)));
-    let moves = HostNeeded::Moves {
+    check(0, |_| {}, Err(HostDeletionBlocker::HasMember(ZERO)));
+    let moves = HostDeletionBlocker::MemberIsMoving {
         pod: ZERO,
         why: None,
     };
     check(0, |run| drain(run, 0), Err(moves));
-    check(7, |_| {}, Err(HostNeeded::NotListed(host(7))));
+    check(7, |_| {}, Err(HostDeletionBlocker::AgentNotListed(host(7))));
     let stop = |run: &mut Run| {
         let (pod, by) = (ZERO, "alice");
         run.model.apply(Command::PausePod { pod }.by(by), run.now);
     };
-    check(0, stop, Err(HostNeeded::HasStopped(ZERO)));
+    check(0, stop, Err(HostDeletionBlocker::HasStoppedMember(ZERO)));
     let why = || "no offer is suitable".to_owned();
-    let not_moved = HostNeeded::NotMoved {
+    let not_moved = HostDeletionBlocker::NotMoved {
         pod: ZERO,
         why: why(),
     };
@@ -154,12 +154,12 @@ fn whether_a_host_may_be_deleted() {
     check(
         4,
         add_left_volume(former_volume(4, ONE)),
-        Err(HostNeeded::HasOldVolume(ONE)),
+        Err(HostDeletionBlocker::HasOldVolume(ONE)),
     );
     check(
         4,
-        add_left_volume(former_volume(4, ONE).for_operator()),
-        Err(HostNeeded::HasKeptVolume(ONE)),
+        add_left_volume(former_volume(4, ONE).retained_for_operator()),
+        Err(HostDeletionBlocker::HasKeptVolume(ONE)),
     );
 }
 
@@ -168,7 +168,7 @@ fn whether_a_host_may_be_deleted() {
 #[test]
 fn silence_does_not_prove_that_a_host_is_empty() {
     #[track_caller]
-    fn check(change: impl FnOnce(&mut Run), expected: HostNeeded) {
+    fn check(change: impl FnOnce(&mut Run), expected: HostDeletionBlocker) {
         let mut run = on_six_agents();
         change(&mut run);
         assert_eq!(validate_host_deletion(&run.model, &host(4)), Err(expected));
@@ -178,30 +178,33 @@ fn silence_does_not_prove_that_a_host_is_empty() {
     };
     let reserved = facts(4);
     let id = reserved.reservations.keys().next().unwrap().id.clone();
-    check(list(reserved), HostNeeded::HasReservation(id.unwrap()));
+    check(
+        list(reserved),
+        HostDeletionBlocker::HasReservation(id.unwrap()),
+    );
     let mut silent = facts(4);
     silent.reservations.clear();
-    check(list(silent), HostNeeded::NothingReported);
+    check(list(silent), HostDeletionBlocker::ReservationsNotReported);
     let no_list = |run: &mut Run| run.model.observed.agents = None;
-    check(no_list, HostNeeded::NothingListed);
+    check(no_list, HostDeletionBlocker::NoAgentList);
     let disconnect = |run: &mut Run| {
         let why = "no route to host".into();
         run.model.apply(Event::Disconnected { why }, run.now);
     };
-    check(disconnect, HostNeeded::NothingReported);
+    check(disconnect, HostDeletionBlocker::ReservationsNotReported);
 
     // The host is empty, but another member is unhealthy, so the cluster may not tolerate the loss
     // of the next host.
     let silence = |run: &mut Run| run.model.update_seen(TWO, |it| it.set_probe(None));
     let why = Cause::NotHealthy(TWO);
-    check(silence, HostNeeded::OthersNotHealthy(why));
+    check(silence, HostDeletionBlocker::OthersNotHealthy(why));
     let barely_healthy = |run: &mut Run| {
         let since = Timestamp(run.now.0 - 9_000);
         run.model
             .update_seen(TWO, |it| it.set_healthy_since(Some(since)));
     };
-    let why = Cause::Unproved(TWO);
-    check(barely_healthy, HostNeeded::OthersNotHealthy(why));
+    let why = Cause::NotHealthyLongEnough(TWO);
+    check(barely_healthy, HostDeletionBlocker::OthersNotHealthy(why));
 }
 
 /// Returns a service in which etcd-2 is being replaced, and both its new and its old member are
@@ -247,7 +250,7 @@ fn record_timeout(run: &mut Run, pod: SlotName) {
 /// Returns after how many seconds the old member is removed, or `None` if it is not removed within
 /// two minutes. For each second, `is_linearizable` returns whether the new member's answer is
 /// linearizable, or `None` for no answer.
-fn removed_after(is_linearizable: impl Fn(u64) -> Option<bool>) -> Option<u64> {
+fn seconds_until_removal(is_linearizable: impl Fn(u64) -> Option<bool>) -> Option<u64> {
     let mut run = with_new_voter();
     (0..120).find(|second| {
         for (pod, member) in [(ZERO, 0), (ONE, 1), (TWO.leaving(), 2)] {
@@ -292,15 +295,15 @@ fn the_old_member_drains_during_the_last_seconds_in_which_its_successor_proves_i
 /// not enough to remove the healthy old member.
 #[test]
 fn a_new_member_proves_itself_before_the_old_one_leaves() {
-    assert_eq!(removed_after(|_| Some(true)), Some(10));
-    assert_eq!(removed_after(|second| Some(second >= 5)), Some(15));
-    assert_eq!(removed_after(|second| Some(second % 7 != 3)), None);
+    assert_eq!(seconds_until_removal(|_| Some(true)), Some(10));
+    assert_eq!(seconds_until_removal(|second| Some(second >= 5)), Some(15));
+    assert_eq!(seconds_until_removal(|second| Some(second % 7 != 3)), None);
     // A single late answer, as on a busy machine, does not restart the wait for the new member. A
     // long silence does.
     let is_late = |second: u64| (second != 4).then_some(true);
-    assert_eq!(removed_after(is_late), Some(10));
+    assert_eq!(seconds_until_removal(is_late), Some(10));
     let is_away = |second: u64| (!(3..9).contains(&second)).then_some(true);
-    assert_eq!(removed_after(is_away), Some(19));
+    assert_eq!(seconds_until_removal(is_away), Some(19));
 }
 
 /// The old member's host was deleted just as its successor was being added. etcd refuses to add the
@@ -392,7 +395,7 @@ fn another_agent_is_preferred_to_one_that_was_drained() {
     fail(&mut run.model, 0);
     take_turn(&mut run);
     let agent = AgentId("agent-0".into());
-    assert!(run.model.state.avoided().contains_key(&agent));
+    assert!(run.model.state.avoided_agents().contains_key(&agent));
 }
 
 /// The offers of other agents may arrive a little later than that of a drained host. So a drained

@@ -7,7 +7,9 @@ use etcd_planner::commands::validation::Command;
 use etcd_planner::model::evidence::ClientCheckError;
 use etcd_planner::model::observation::Observation;
 
-use super::ticking::{ONE, Service, Sources, answer_of, no_leader, only, refused};
+use super::ticking::{
+    ONE, Service, Sources, answer_of, no_leader, only_on, refuse_connections,
+};
 use super::*;
 
 /// Applies `fault` `gaps` times, each time for `seconds` and followed by five healthy seconds.
@@ -19,10 +21,10 @@ fn flap(
     fault: impl Fn(SlotName, &mut Sources),
 ) -> Verdict {
     for _ in 0..gaps {
-        service.pass(seconds, &fault);
-        service.pass(5, |_, _| {});
+        service.run_for(seconds, &fault);
+        service.run_for(5, |_, _| {});
     }
-    Verdict::of(&service.conditions)
+    Verdict::from_conditions(&service.conditions)
 }
 
 #[test]
@@ -34,7 +36,12 @@ fn gaps_count_if_they_are_many_and_long_enough() {
         (10, 1, Verdict::Degraded),
     ] {
         assert_eq!(
-            flap(&mut Service::healthy(3), gaps, seconds, only(ONE, refused)),
+            flap(
+                &mut Service::healthy(3),
+                gaps,
+                seconds,
+                only_on(ONE, refuse_connections)
+            ),
             verdict,
             "{gaps} of {seconds} s"
         );
@@ -45,11 +52,11 @@ fn gaps_count_if_they_are_many_and_long_enough() {
 fn the_fault_outlasts_the_gaps_and_then_clears() {
     let mut service = Service::healthy(3);
     flap(&mut service, 4, 5, |_, sources| no_leader(sources));
-    assert_eq!(service.pass(40, |_, _| {}), Verdict::Degraded);
+    assert_eq!(service.run_for(40, |_, _| {}), Verdict::Degraded);
     assert_eq!(service.faults(), [Code::Flapping]);
     service.assert_next_step(Code::Flapping, "gaps in service: 4");
     service.assert_next_step(Code::Flapping, "the members' agents");
-    assert_eq!(service.pass(2, |_, _| {}), Verdict::Healthy);
+    assert_eq!(service.run_for(2, |_, _| {}), Verdict::Healthy);
 }
 
 #[test]
@@ -60,7 +67,7 @@ fn slow_answers_are_gaps() {
     };
     let mut service = Service::healthy(3);
     assert_eq!(
-        flap(&mut service, 4, 1, only(ONE, stall)),
+        flap(&mut service, 4, 1, only_on(ONE, stall)),
         Verdict::Degraded
     );
     service.assert_next_step(Code::Flapping, "agent 10.0.0.1");
@@ -71,7 +78,7 @@ fn the_fourth_election_is_a_fault() {
     let mut service = Service::healthy(3);
     for elections in 1..=4 {
         // Each election raises the Raft term by several, as happens after split votes.
-        let verdict = service.pass(10, |_, sources| {
+        let verdict = service.run_for(10, |_, sources| {
             answer_of(sources).raft_term = 5 * elections
         });
         assert_eq!(verdict == Verdict::Degraded, elections == 4);
@@ -83,7 +90,7 @@ fn it_starts_no_replacement_and_blocks_no_restart() {
     let mut service = Service::healthy(3);
     service.model.target.replace_after_ms = Some(10_000);
     assert_eq!(
-        flap(&mut service, 12, 4, only(ONE, refused)),
+        flap(&mut service, 12, 4, only_on(ONE, refuse_connections)),
         Verdict::Degraded
     );
     assert!(!service.slot(ONE).is_to_be_replaced());
@@ -93,20 +100,20 @@ fn it_starts_no_replacement_and_blocks_no_restart() {
     .validate(&service.model, "alice".into())
     .unwrap();
     service.apply(event);
-    service.pass(1, |_, _| {});
-    assert_eq!(service.count("kill"), 1);
+    service.run_for(1, |_, _| {});
+    assert_eq!(service.effect_count("kill"), 1);
 }
 
 #[test]
 fn the_wait_for_a_start_is_no_gap() {
     let mut service = Service::healthy(3);
     service.relaunch(ONE);
-    service.pass(2, only(ONE, refused));
+    service.run_for(2, only_on(ONE, refuse_connections));
     let result = Err(ClientCheckError::Stalled(Duration::from_secs(2)));
     service.observe(Observation::ClientCheck(ONE, result));
-    service.pass(5, |_, _| {});
+    service.run_for(5, |_, _| {});
     assert_eq!(
-        flap(&mut service, 2, 10, only(ONE, refused)),
+        flap(&mut service, 2, 10, only_on(ONE, refuse_connections)),
         Verdict::Healthy
     );
 }
@@ -114,13 +121,13 @@ fn the_wait_for_a_start_is_no_gap() {
 #[test]
 fn a_serving_member_is_not_the_next_step_while_another_one_is_down() {
     let mut service = Service::healthy(3);
-    flap(&mut service, 4, 5, only(ONE, refused));
+    flap(&mut service, 4, 5, only_on(ONE, refuse_connections));
     let remedies = |service: &Service| {
         let mut conditions = service.conditions.iter();
         let flapping = conditions.find(|condition| condition.code == Code::Flapping);
         flapping.unwrap().remedies.len()
     };
     assert_ne!(remedies(&service), 0);
-    service.pass(20, only(SlotName::of(2), refused));
+    service.run_for(20, only_on(SlotName::of(2), refuse_connections));
     assert_eq!(remedies(&service), 0);
 }

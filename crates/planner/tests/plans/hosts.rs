@@ -22,7 +22,7 @@ use etcd_planner::model::offer::{AgentId, ExecutorId, FrameworkId, TaskId};
 use etcd_planner::model::state::{Holds, VolumeBackup};
 use etcd_planner::model::task_list::{LabelledTask, TaskList};
 use etcd_planner::status::command_for;
-use etcd_planner::{Effect, Event, Model, Outcome, Timestamp, adopt_remaining};
+use etcd_planner::{Effect, Event, Model, Outcome, Timestamp, adopt_allowing_minority};
 
 use super::lost_hosts::{facts, offer_of_place};
 use super::resizing::Run;
@@ -42,7 +42,7 @@ pub(super) struct Host {
     /// The highest pod index in the member list that is stored on the volume.
     pub(super) last_pod: u16,
     /// The last Raft index on the volume. 0 means that the member has never seen a leader.
-    pub(super) index: u64,
+    pub(super) last_raft_index: u64,
     pub(super) is_up: bool,
     /// Whether Mesos still lists a task on this host while the host is off.
     pub(super) has_task: bool,
@@ -61,7 +61,7 @@ impl Host {
             started_ms: cluster * 1000,
             members: 3,
             last_pod: 2,
-            index,
+            last_raft_index: index,
             is_up: true,
             has_task: false,
             has_label: false,
@@ -79,22 +79,22 @@ impl Host {
         }
     }
 
-    fn data(self, agent: u16) -> Option<KeptData> {
+    fn kept_data(self, agent: u16) -> Option<KeptData> {
         (self.cluster > 0).then_some(KeptData {
             owner: SupersededIdentity {
                 cluster_id: ClusterId(self.cluster),
                 member_id: member_id(agent),
             },
             log_end: LogPosition {
-                term: if self.index > 0 { 2 } else { 0 },
-                index: self.index,
+                term: if self.last_raft_index > 0 { 2 } else { 0 },
+                index: self.last_raft_index,
             },
             lacks_wal: false,
         })
     }
 
     /// Returns what an adoption learns about the data on this host's volume.
-    fn holds(self) -> Holds {
+    fn found_data(self) -> Holds {
         Holds {
             cluster_id: ClusterId(self.cluster),
             started_ms: self.started_ms,
@@ -108,7 +108,7 @@ impl Host {
         if !self.is_up {
             placement.address.clear();
             placement.volume_id.0.clear();
-            placement.notes.holds = self.has_label.then(|| self.holds());
+            placement.notes.holds = self.has_label.then(|| self.found_data());
         }
         FoundReservation {
             pod: SlotName::of(self.pod).pod(),
@@ -125,19 +125,19 @@ pub(super) struct Hosts {
     hosts: BTreeMap<u16, Host>,
     tasks: BTreeMap<u16, (TaskId, LaunchSpec)>,
     /// The agents on which etcd was started.
-    pub(super) started: BTreeSet<u16>,
+    pub(super) started_agents: BTreeSet<u16>,
     /// The uploads that executors were asked for, as pairs of agent number and cluster ID.
-    pub(super) exported: BTreeSet<(u16, u64)>,
+    pub(super) uploads: BTreeSet<(u16, u64)>,
     /// How many tasks were launched in a pod's second member slot.
     pub(super) second_slot_launches: usize,
     pub(super) makes_offers: bool,
     /// The agents whose volumes were destroyed.
-    pub(super) destroyed: BTreeSet<u16>,
+    pub(super) destroyed_agents: BTreeSet<u16>,
     /// The error with which the backup store refuses uploads, or `None` if it accepts them.
     pub(super) store_error: Option<&'static str>,
     /// The result that a listing of the backup store gives for every backup. With `None`, listings
     /// never finish.
-    pub(super) listing: Option<BackupCheck>,
+    pub(super) listing_result: Option<BackupCheck>,
     pub(super) listing_duration: Duration,
     /// When the current listing of the backup store began, or `None` if none is in progress.
     listing_since: Option<Timestamp>,
@@ -153,8 +153,8 @@ impl Hosts {
             || numbered_hosts().filter(|(_, host)| host.is_up || host.has_task);
         let task = |(agent, host): (u16, Host)| FoundTask {
             reservation_id: host.found_reservation(agent).placement.reservation_id,
-            task_id: old_task(agent),
-            executor_id: ExecutorId(old_task(agent).0),
+            task_id: old_task_id(agent),
+            executor_id: ExecutorId(old_task_id(agent).0),
             agent_id: facts(agent).id,
             since: Timestamp(host.started_ms),
             has_answered: true,
@@ -162,7 +162,7 @@ impl Hosts {
         let found = FoundService {
             framework_id: FrameworkId("f".into()),
             framework_user: "root".into(),
-            reserved_as: None,
+            reservation_framework_id: None,
             reservations: listed_hosts()
                 .map(|(agent, host)| host.found_reservation(agent))
                 .collect(),
@@ -174,9 +174,9 @@ impl Hosts {
         };
         let mut run = Run::new(|_| {});
         let target = (&run.model.target_id, &run.model.target);
-        run.model.state = adopt_remaining(&found, target, run.now).unwrap();
+        run.model.state = adopt_allowing_minority(&found, target, run.now).unwrap();
         run.model.observed.slots.clear();
-        let mut adopted = Hosts::beside(run, numbered_hosts().collect());
+        let mut adopted = Hosts::with_state(run, numbered_hosts().collect());
         let labelled = listed_hosts().filter(|(_, host)| !host.is_up && host.has_label);
         let labelled = labelled.map(|(agent, host)| {
             let (pod, cluster) = (SlotName::of(host.pod), ClusterId(host.cluster));
@@ -193,24 +193,24 @@ impl Hosts {
             );
         }
         adopted.observe(Observation::Tasks(labelled));
-        adopted.pass(90);
+        adopted.run_for(90);
         adopted
     }
 
     /// Adds simulated hosts to a service that still has its persisted state. The caller has to
     /// drive the service's running members.
-    pub(super) fn beside(run: Run, hosts: BTreeMap<u16, Host>) -> Self {
+    pub(super) fn with_state(run: Run, hosts: BTreeMap<u16, Host>) -> Self {
         Hosts {
             run,
             hosts,
             tasks: BTreeMap::new(),
-            started: BTreeSet::new(),
-            exported: BTreeSet::new(),
+            started_agents: BTreeSet::new(),
+            uploads: BTreeSet::new(),
             second_slot_launches: 0,
             makes_offers: true,
-            destroyed: BTreeSet::new(),
+            destroyed_agents: BTreeSet::new(),
             store_error: None,
-            listing: Some(BackupCheck::Restorable(Storage::Durable)),
+            listing_result: Some(BackupCheck::Restorable(Storage::Durable)),
             listing_duration: Duration::ZERO,
             listing_since: None,
             conditions: Vec::new(),
@@ -219,22 +219,22 @@ impl Hosts {
 
     pub(super) fn power_on(&mut self, agent: u16) {
         self.hosts.get_mut(&agent).unwrap().is_up = true;
-        self.send_status(old_task(agent), TaskVerdict::Over(TaskEnd::Gone), None);
-        self.pass(90);
+        self.send_status(old_task_id(agent), TaskVerdict::Over(TaskEnd::Gone), None);
+        self.run_for(90);
     }
 
     pub(super) fn power_off(&mut self, agent: u16) {
         self.hosts.get_mut(&agent).unwrap().is_up = false;
-        self.pass(2);
+        self.run_for(2);
     }
 
     /// Runs a command that `status` has advised, as an operator would, and lets 15 s pass.
     #[track_caller]
-    pub(super) fn follow(&mut self, action: &Action) {
+    pub(super) fn run_advised_command(&mut self, action: &Action) {
         let command = command_for(action).unwrap();
         let (event, _) = command.validate(&self.run.model, "alice".into()).unwrap();
         self.run.model.apply(event, self.run.now);
-        self.pass(15);
+        self.run_for(15);
     }
 
     #[track_caller]
@@ -251,12 +251,12 @@ impl Hosts {
         self.run.model.observe(observation, now, now);
     }
 
-    pub(super) fn pass(&mut self, seconds: u64) {
+    pub(super) fn run_for(&mut self, seconds: u64) {
         for _ in 0..seconds {
             self.run.wait(1);
             self.list_backups();
-            self.report();
-            self.decide();
+            self.send_reports();
+            self.run_planner();
         }
     }
 
@@ -267,7 +267,7 @@ impl Hosts {
             self.listing_since.get_or_insert(now);
         }
         let duration = self.listing_duration;
-        if let Some(check) = self.listing.clone()
+        if let Some(check) = self.listing_result.clone()
             && let Some(since) = self
                 .listing_since
                 .take_if(|since| now.since(*since) >= duration)
@@ -280,7 +280,7 @@ impl Hosts {
         self.run.model.apply(event, self.run.now);
     }
 
-    fn report(&mut self) {
+    fn send_reports(&mut self) {
         let up: Vec<(u16, Host)> = self
             .hosts
             .clone()
@@ -297,7 +297,7 @@ impl Hosts {
         ));
         for (agent, host) in up {
             let Some((_, spec)) = self.tasks.get(&agent) else {
-                if !self.makes_offers || self.destroyed.contains(&agent) {
+                if !self.makes_offers || self.destroyed_agents.contains(&agent) {
                     continue;
                 }
                 let mut offer = offer_of_place(SlotName::of(agent), self.run.now);
@@ -318,8 +318,8 @@ impl Hosts {
                 volume_free_bytes: 1 << 40,
                 snapshot_bytes: None,
                 log_end: Some(
-                    host.data(agent)
-                        .filter(|_| host.index > 0)
+                    host.kept_data(agent)
+                        .filter(|_| host.last_raft_index > 0)
                         .map_or(without_leader, |data| data.log_end),
                 ),
                 data_bytes: None,
@@ -331,7 +331,7 @@ impl Hosts {
         }
     }
 
-    fn decide(&mut self) {
+    fn run_planner(&mut self) {
         let decision = self.run.decide_without_absorbing();
         let (waiting, service_waiting) =
             (decision.waiting.clone(), decision.service_waiting.clone());
@@ -367,11 +367,12 @@ impl Hosts {
                     self.send_status(task_id, TaskVerdict::Over(TaskEnd::Killed), None);
                 }
                 Effect::Release { placement, .. } => {
-                    self.destroyed.insert(agent_number(&placement.agent_id));
+                    self.destroyed_agents
+                        .insert(agent_number(&placement.agent_id));
                 }
                 Effect::AskVolume {
                     agent_id, request, ..
-                } => self.answer(agent_number(&agent_id), &request),
+                } => self.answer_volume_request(agent_number(&agent_id), &request),
                 _ => {}
             }
         }
@@ -381,7 +382,7 @@ impl Hosts {
         let host = self.hosts[&agent];
         self.second_slot_launches += usize::from(spec.pod.is_leaving());
         let phase = if !spec.paused {
-            self.started.insert(agent);
+            self.started_agents.insert(agent);
             Phase::EtcdStarted
         } else if host.cluster == 0 || !spec.generation.is_reader() {
             Phase::Paused
@@ -403,17 +404,19 @@ impl Hosts {
         );
     }
 
-    fn answer(&mut self, agent: u16, request: &VolumeRequest) {
+    fn answer_volume_request(&mut self, agent: u16, request: &VolumeRequest) {
         let Some((_, spec)) = self.tasks.get(&agent) else {
             return;
         };
         let host = self.hosts[&agent];
         let set_aside = host
             .set_aside
-            .and_then(|cluster| Host::new(host.pod, cluster, 1).data(agent));
+            .and_then(|cluster| Host::new(host.pod, cluster, 1).kept_data(agent));
         // Only a reader task reports the data in the member's data directory. Other tasks report
         // only data that is set aside.
-        let kept = host.data(agent).filter(|_| spec.generation.is_reader());
+        let kept = host
+            .kept_data(agent)
+            .filter(|_| spec.generation.is_reader());
         self.apply(Event::VolumeTold(Box::new(VolumeReport {
             format: FORMAT,
             pod: spec.pod,
@@ -424,7 +427,7 @@ impl Hosts {
             export: None,
         })));
         if let Some(export) = &request.export {
-            self.exported.insert((agent, export.owner.cluster_id.0));
+            self.uploads.insert((agent, export.owner.cluster_id.0));
             let result = match self.store_error {
                 Some(why) => Err(why.to_owned()),
                 None => Ok(VolumeBackup {
@@ -473,7 +476,7 @@ pub(super) fn listing(
     Observation::BackupProof(BackupProof::new(began_at, duration, checks))
 }
 
-fn old_task(agent: u16) -> TaskId {
+fn old_task_id(agent: u16) -> TaskId {
     TaskId(format!("old-task-{agent}"))
 }
 

@@ -22,7 +22,7 @@ const OLD_AGENT: u16 = 5;
 /// Returns a healthy service plus a host that is off. That host has a former volume of etcd-1 whose
 /// last Raft index is `index`. With a `retention` of `None`, the persisted state does not know the
 /// volume.
-fn beside_volume(retention: Option<Retention>, index: u64) -> Hosts {
+fn with_former_volume(retention: Option<Retention>, index: u64) -> Hosts {
     let mut run = Run::new(|_| {});
     if let Some(retention) = retention {
         let member = SupersededIdentity {
@@ -34,7 +34,7 @@ fn beside_volume(retention: Option<Retention>, index: u64) -> Hosts {
             Volume::left_by(POD.pod(), placement, NOW, "replaced").used_by(member);
         run.model.state.edit_left_volumes().push(match retention {
             Retention::UntilReplaced => volume,
-            Retention::UntilReleased => volume.for_operator(),
+            Retention::UntilReleased => volume.retained_for_operator(),
         });
     }
     let old = Host {
@@ -42,8 +42,8 @@ fn beside_volume(retention: Option<Retention>, index: u64) -> Hosts {
         ..Host::new(POD.pod().0, 1, index)
     };
     let members = (0..3).map(|pod| (pod, Host::new(pod, 1, 11)));
-    let mut hosts = Hosts::beside(run, members.chain([(OLD_AGENT, old)]).collect());
-    hosts.pass(15);
+    let mut hosts = Hosts::with_state(run, members.chain([(OLD_AGENT, old)]).collect());
+    hosts.run_for(15);
     hosts
 }
 
@@ -72,7 +72,7 @@ fn lose_data(hosts: &mut Hosts, lost: &[u16]) {
     }
 }
 
-fn advised(hosts: &Hosts) -> Vec<Action> {
+fn advised_recoveries(hosts: &Hosts) -> Vec<Action> {
     let remedies = hosts.condition(Code::NoQuorum).remedies.iter();
     let actions = remedies.flat_map(|remedy| remedy.actions.clone());
     let is_recovery = |action: &Action| {
@@ -95,20 +95,23 @@ fn release(hosts: &mut Hosts, phase: &[&str]) {
 
 #[test]
 fn a_former_voters_volume_is_destroyed_beside_a_quorum() {
-    let mut hosts = beside_volume(Some(Retention::UntilReplaced), 7);
+    let mut hosts = with_former_volume(Some(Retention::UntilReplaced), 7);
     assert!(hosts.run.model.state.left_volumes()[0].is_unowned());
     hosts.power_on(OLD_AGENT);
-    assert_eq!(hosts.destroyed, [OLD_AGENT].into());
-    assert!(hosts.exported.is_empty());
+    assert_eq!(hosts.destroyed_agents, [OLD_AGENT].into());
+    assert!(hosts.uploads.is_empty());
 }
 
 #[test]
 fn it_stays_if_the_voters_have_lost_their_data_and_is_reseeded_from() {
-    let mut hosts = beside_volume(Some(Retention::UntilReplaced), 7);
+    let mut hosts = with_former_volume(Some(Retention::UntilReplaced), 7);
     lose_data(&mut hosts, &[0, 1, 2]);
     hosts.power_on(OLD_AGENT);
-    assert!(hosts.destroyed.is_empty());
-    assert_eq!(advised(&hosts), [Action::Reseed { pod: Pod(POD) }]);
+    assert!(hosts.destroyed_agents.is_empty());
+    assert_eq!(
+        advised_recoveries(&hosts),
+        [Action::Reseed { pod: Pod(POD) }]
+    );
     let rows = etcd_planner::status::volumes::rows(&hosts.run.model).into_iter();
     let custodies = rows.flat_map(|row| row.copies).map(|copy| copy.custody);
     assert!(
@@ -117,28 +120,28 @@ fn it_stays_if_the_voters_have_lost_their_data_and_is_reseeded_from() {
     );
 
     save::request(&mut hosts.run.model, POD).unwrap();
-    hosts.pass(10);
-    assert_eq!(hosts.exported, [(OLD_AGENT, 1)].into());
-    assert!(hosts.destroyed.is_empty());
+    hosts.run_for(10);
+    assert_eq!(hosts.uploads, [(OLD_AGENT, 1)].into());
+    assert!(hosts.destroyed_agents.is_empty());
 }
 
 #[test]
 fn the_release_after_a_scale_in_needs_a_quorum_too() {
-    let mut hosts = beside_volume(Some(Retention::UntilReleased), 7);
+    let mut hosts = with_former_volume(Some(Retention::UntilReleased), 7);
     release(&mut hosts, &[]);
     lose_data(&mut hosts, &[0, 1, 2]);
     hosts.power_on(OLD_AGENT);
-    assert!(hosts.destroyed.is_empty());
+    assert!(hosts.destroyed_agents.is_empty());
 
     release(&mut hosts, &["etcd-1"]);
-    hosts.pass(15);
-    assert_eq!(hosts.exported, [(OLD_AGENT, 1)].into());
-    assert_eq!(hosts.destroyed, [OLD_AGENT].into());
+    hosts.run_for(15);
+    assert_eq!(hosts.uploads, [(OLD_AGENT, 1)].into());
+    assert_eq!(hosts.destroyed_agents, [OLD_AGENT].into());
 }
 
 #[test]
 fn a_restore_that_has_stopped_the_cluster_names_the_release_and_that_saves_the_volume() {
-    let mut hosts = beside_volume(Some(Retention::UntilReplaced), 7);
+    let mut hosts = with_former_volume(Some(Retention::UntilReplaced), 7);
     let state = &mut hosts.run.model.state;
 
     for slot in state.edit_slots().values_mut() {
@@ -161,13 +164,13 @@ fn a_restore_that_has_stopped_the_cluster_names_the_release_and_that_saves_the_v
     }
     hosts.run.model.target.needs.mem = Megabytes(1 << 30);
     hosts.power_on(OLD_AGENT);
-    assert!(hosts.destroyed.is_empty());
+    assert!(hosts.destroyed_agents.is_empty());
 
     let action = hosts.condition(Code::VolumeLeft).remedies[0].actions[0].clone();
     assert_eq!(action.to_string(), "`plan resume decommission etcd-1`");
-    hosts.follow(&action);
-    assert_eq!(hosts.exported, [(OLD_AGENT, 1)].into());
-    assert_eq!(hosts.destroyed, [OLD_AGENT].into());
+    hosts.run_advised_command(&action);
+    assert_eq!(hosts.uploads, [(OLD_AGENT, 1)].into());
+    assert_eq!(hosts.destroyed_agents, [OLD_AGENT].into());
 }
 
 /// The persisted state may be older than a volume, so a volume that the state does not know must
@@ -184,41 +187,41 @@ fn no_reseed_is_advised_or_started_while_a_volume_is_unread() {
             ),
             (40, Action::SaveVolume { pod: Pod(POD) }),
         ] {
-            let mut hosts = beside_volume(retention, index);
+            let mut hosts = with_former_volume(retention, index);
             hosts.makes_offers = false;
             hosts.power_on(OLD_AGENT);
             hosts.run.model.target.reseed_after_ms = Some(1_000);
             lose_data(&mut hosts, &[1, 2]);
             for _ in 0..60 {
-                hosts.pass(1);
-                assert_eq!(advised(&hosts), [], "{retention:?}");
+                hosts.run_for(1);
+                assert_eq!(advised_recoveries(&hosts), [], "{retention:?}");
             }
             assert_eq!(hosts.run.model.state.restore(), None);
 
             hosts.run.model.target.reseed_after_ms = None;
             hosts.makes_offers = true;
-            hosts.pass(5);
-            assert_eq!(advised(&hosts), [expected], "{retention:?}");
+            hosts.run_for(5);
+            assert_eq!(advised_recoveries(&hosts), [expected], "{retention:?}");
         }
     }
 }
 
 #[test]
 fn a_read_that_has_failed_holds_back_no_advice() {
-    let mut hosts = beside_volume(None, 40);
+    let mut hosts = with_former_volume(None, 40);
     hosts.makes_offers = false;
     hosts.power_on(OLD_AGENT);
     lose_data(&mut hosts, &[1, 2]);
-    hosts.pass(140);
+    hosts.run_for(140);
     let pod = Pod(SlotName::of(0));
-    assert_eq!(advised(&hosts), [Action::Reseed { pod }]);
+    assert_eq!(advised_recoveries(&hosts), [Action::Reseed { pod }]);
 }
 
 /// State that was converted from release 1.7.0 does not record which copy of the data a backup was
 /// made from.
 #[test]
 fn a_reading_in_an_outage_keeps_a_converted_save() {
-    let mut hosts = beside_volume(Some(Retention::UntilReleased), 7);
+    let mut hosts = with_former_volume(Some(Retention::UntilReleased), 7);
     let backup = VolumeBackup {
         id: "1".into(),
         is_database_only: false,
@@ -234,5 +237,8 @@ fn a_reading_in_an_outage_keeps_a_converted_save() {
     lose_data(&mut hosts, &[0, 1, 2]);
     hosts.power_on(OLD_AGENT);
     assert!(hosts.run.model.state.backups_of_copies().eq(["1"]));
-    assert_eq!(advised(&hosts), [Action::Reseed { pod: Pod(POD) }]);
+    assert_eq!(
+        advised_recoveries(&hosts),
+        [Action::Reseed { pod: Pod(POD) }]
+    );
 }

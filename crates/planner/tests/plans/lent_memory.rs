@@ -7,10 +7,10 @@ use etcd_planner::model::observed::TaskEnd;
 use super::resizing::{Run, bundle, whole};
 use super::*;
 
-const LAUNCHED: &str = "accept agent-1 for etcd-1: launch as existing\n\
+const LAUNCH_DECISION: &str = "accept agent-1 for etcd-1: launch as existing\n\
                         etcd-1: starting: the offer is being accepted";
 
-fn end(run: &mut Run, pod: u16, end: TaskEnd, refusal: Option<Refusal>) {
+fn end_task(run: &mut Run, pod: u16, end: TaskEnd, refusal: Option<Refusal>) {
     let status = TaskStatus {
         task_id: TaskId(format!("task-{pod}")),
         agent_id: None,
@@ -30,7 +30,7 @@ fn end(run: &mut Run, pod: u16, end: TaskEnd, refusal: Option<Refusal>) {
 fn with_long_wal() -> Run {
     let mut run = Run::new(|_| {});
     let refusal = Refusal::TooLittleMemory { needed_mb: 1536 };
-    end(&mut run, 1, TaskEnd::Failed, Some(refusal));
+    end_task(&mut run, 1, TaskEnd::Failed, Some(refusal));
     run.turn(
         1,
         "etcd-1: etcd needs 1536 MB of memory to replay its WAL, and has 1056 MB. Run `update start \
@@ -40,7 +40,7 @@ fn with_long_wal() -> Run {
     run
 }
 
-fn gets_512_more(run: &mut Run) {
+fn assert_lends_512_mb(run: &mut Run) {
     run.offers(1, bundle(4096), whole(&needs()), true);
     run.turn(
         1,
@@ -49,13 +49,13 @@ fn gets_512_more(run: &mut Run) {
     );
     run.wait(2);
     run.offers(1, bundle(0), whole(&needs()).with(&bundle(512)), true);
-    run.turn(1, LAUNCHED);
+    run.turn(1, LAUNCH_DECISION);
 }
 
 #[test]
 fn the_agent_lends_it_for_one_start() {
     let mut run = with_long_wal();
-    gets_512_more(&mut run);
+    assert_lends_512_mb(&mut run);
     run.runs(1);
     run.offers(1, bundle(0), bundle(0), false);
     run.turn(1, "");
@@ -64,7 +64,7 @@ fn the_agent_lends_it_for_one_start() {
     run.ends(1);
     run.wait(5);
     run.offers(1, bundle(0), whole(&needs()).with(&bundle(512)), true);
-    run.turn(1, LAUNCHED);
+    run.turn(1, LAUNCH_DECISION);
     assert!(
         run.placement(1).over_since.is_some(),
         "no offers would come"
@@ -79,7 +79,7 @@ fn the_agent_lends_it_for_one_start() {
 fn a_full_agent_lends_nothing() {
     let mut run = with_long_wal();
     run.offers(1, bundle(511), whole(&needs()), true);
-    run.turn(1, LAUNCHED);
+    run.turn(1, LAUNCH_DECISION);
     assert!(notes(&run.model).is_empty());
 }
 
@@ -89,7 +89,7 @@ fn a_full_agent_lends_nothing() {
 fn the_command_helps_all_killed_members_at_once() {
     let mut run = Run::new(|_| {});
     for pod in 0..3 {
-        end(&mut run, pod, TaskEnd::OutOfMemory, None);
+        end_task(&mut run, pod, TaskEnd::OutOfMemory, None);
     }
     run.turn(
         1,

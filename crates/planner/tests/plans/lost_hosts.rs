@@ -11,7 +11,7 @@ use etcd_planner::model::offer::{
 };
 use etcd_planner::model::overrides::ForcedStep;
 use etcd_planner::model::state::{
-    NewPlace, ReplaceCause, ReplaceOptions, Replacement, SlotFields, Volume,
+    ReplaceCause, ReplaceLocation, ReplaceOptions, Replacement, SlotFields, Volume,
 };
 
 use super::resizing::{Run, whole};
@@ -211,7 +211,7 @@ fn kept_volumes_on_all_free_agents_are_named() {
             NOW,
             "fewer members",
         )
-        .for_operator()
+        .retained_for_operator()
     };
     *run.model.state.edit_left_volumes() = [3, 4].map(kept).into();
     run.model
@@ -231,7 +231,7 @@ fn kept_volumes_on_all_free_agents_are_named() {
         ..run
     };
     let how = ReplaceOptions {
-        place: NewPlace::Elsewhere,
+        place: ReplaceLocation::Elsewhere,
         force: false,
     };
     let asked = Command::ReplacePod { pod: TWO, how }.by("alice");
@@ -245,7 +245,7 @@ fn kept_volumes_on_all_free_agents_are_named() {
     healthy.wait(60);
     told(&mut healthy);
     let two = &healthy.model.state.slots()[TWO];
-    let why = two.replacement().given_up().cloned().unwrap();
+    let why = two.replacement().given_up_reason().cloned().unwrap();
     assert!(
         two.replacement().request().is_none() && why.contains(remedy),
         "{why}"
@@ -279,10 +279,10 @@ pub(super) fn silence(run: &mut Run, pod: SlotName) {
 fn the_pod_of_a_host_that_is_gone_for_good_goes_elsewhere() {
     let mut run = Run::new(|_| {});
     let refused = agents::validate_agent_gone(&run.model, &host(TWO));
-    assert_eq!(refused, Err(AgentRefusal::Answers(TWO)));
+    assert_eq!(refused, Err(AgentRefusal::MemberStillResponds(TWO)));
     let unknown = host(SlotName::of(7));
     let refused = agents::validate_agent_gone(&run.model, &unknown);
-    assert_eq!(refused, Err(AgentRefusal::NothingThere(unknown)));
+    assert_eq!(refused, Err(AgentRefusal::NoPodOnAgent(unknown)));
     silence(&mut run, TWO);
     assert_eq!(
         agents::validate_agent_gone(&run.model, &host(TWO)),
@@ -300,7 +300,10 @@ fn the_pod_of_a_host_that_is_gone_for_good_goes_elsewhere() {
         matches!(two.membership(), Membership::Lost { .. }),
         "{two:?}"
     );
-    assert_eq!((two.placement(), two.notes().host_gone), (None, false));
+    assert_eq!(
+        (two.placement(), two.reservation_flags().host_gone),
+        (None, false)
+    );
 }
 
 /// The task has ended. As long as Mesos lists the agent, the name of the host may be a mistake.
@@ -409,7 +412,7 @@ fn no_volume_is_given_up_before_a_quorum_has_named_the_members() {
         }
         let place = pod(7).placement().cloned().unwrap();
         let place = Volume::left_by(etcd_launch::PodIndex(1), place, NOW, "left over")
-            .for_operator();
+            .retained_for_operator();
         model.state.edit_left_volumes().push(place);
         let host = Hostname("10.0.0.7".into());
         let advice = agents::validate_host_deletion(&model, &host)

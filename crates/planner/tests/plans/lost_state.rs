@@ -12,15 +12,15 @@ use etcd_planner::model::state::{RestoreSource, TargetId, VolumeFault};
 
 use super::hosts::{Host, Hosts};
 
-const OLD: u64 = 1;
-const NEW: u64 = 2;
+const OLD_CLUSTER: u64 = 1;
+const NEW_CLUSTER: u64 = 2;
 
-fn started(hosts: &Hosts) -> Vec<u16> {
-    hosts.started.iter().copied().collect()
+fn started_agents(hosts: &Hosts) -> Vec<u16> {
+    hosts.started_agents.iter().copied().collect()
 }
 
 /// Returns the commands that the `NoQuorum` condition advises.
-fn advised(hosts: &Hosts) -> Vec<Action> {
+fn advised_commands(hosts: &Hosts) -> Vec<Action> {
     let remedies = &hosts.condition(Code::NoQuorum).remedies;
     let actions = remedies.iter().flat_map(|remedy| remedy.actions.clone());
     actions
@@ -28,12 +28,12 @@ fn advised(hosts: &Hosts) -> Vec<Action> {
         .collect()
 }
 
-fn table(hosts: &Hosts) -> Vec<String> {
+fn candidate_table(hosts: &Hosts) -> Vec<String> {
     let rows = hosts.condition(Code::NoQuorum).candidates.iter();
     rows.map(|row| row.cells().join(" | ")).collect()
 }
 
-fn gone(agent: u16) -> Action {
+fn agent_gone_action(agent: u16) -> Action {
     Action::AgentGone {
         host: format!("10.0.0.{agent}"),
     }
@@ -50,11 +50,11 @@ fn reseed(pod: u16) -> Action {
 fn after_fenced_restore(has_label: bool) -> [Host; 5] {
     let new = |pod| Host {
         has_label,
-        ..Host::new(pod, NEW, 30 + u64::from(pod)).off()
+        ..Host::new(pod, NEW_CLUSTER, 30 + u64::from(pod)).off()
     };
     [
-        Host::new(0, OLD, 90),
-        Host::new(1, OLD, 91),
+        Host::new(0, OLD_CLUSTER, 90),
+        Host::new(1, OLD_CLUSTER, 91),
         new(0),
         new(1),
         new(2),
@@ -64,32 +64,32 @@ fn after_fenced_restore(has_label: bool) -> [Host; 5] {
 #[test]
 fn a_majority_of_the_only_cluster_starts_also_with_a_host_off() {
     let hosts = [
-        Host::new(0, OLD, 9),
-        Host::new(1, OLD, 9),
-        Host::new(2, OLD, 9).off(),
+        Host::new(0, OLD_CLUSTER, 9),
+        Host::new(1, OLD_CLUSTER, 9),
+        Host::new(2, OLD_CLUSTER, 9).off(),
     ];
-    assert_eq!(started(&Hosts::adopted(&hosts)), [0, 1]);
+    assert_eq!(started_agents(&Hosts::adopted(&hosts)), [0, 1]);
 }
 
 /// Returns a host with the volume of `pod`, whose etcd was last started in a five-member cluster.
-fn of_five(pod: u16, last_pod: u16, index: u64) -> Host {
+fn five_member_host(pod: u16, last_pod: u16, index: u64) -> Host {
     Host {
         members: 5,
         last_pod,
-        ..Host::new(pod, OLD, index)
+        ..Host::new(pod, OLD_CLUSTER, index)
     }
 }
 
 #[test]
 fn the_volumes_of_a_scale_in_are_retained_and_not_started() {
     let hosts = Hosts::adopted(&[
-        of_five(0, 2, 20),
-        of_five(1, 2, 20),
-        of_five(2, 2, 20).off(),
-        of_five(3, 3, 12),
-        of_five(4, 4, 10),
+        five_member_host(0, 2, 20),
+        five_member_host(1, 2, 20),
+        five_member_host(2, 2, 20).off(),
+        five_member_host(3, 3, 12),
+        five_member_host(4, 4, 10),
     ]);
-    assert_eq!(started(&hosts), [0, 1]);
+    assert_eq!(started_agents(&hosts), [0, 1]);
     let retained = hosts.run.model.state.left_volumes();
     assert_eq!(retained.len(), 2);
     assert!(retained.iter().all(|volume| volume.awaits_operator()));
@@ -98,42 +98,42 @@ fn the_volumes_of_a_scale_in_are_retained_and_not_started() {
 #[test]
 fn the_volumes_of_a_scale_in_make_no_majority() {
     let hosts = Hosts::adopted(&[
-        of_five(0, 2, 20),
-        of_five(1, 2, 20).off(),
-        of_five(2, 2, 20).off(),
-        of_five(3, 3, 12),
-        of_five(4, 4, 10),
+        five_member_host(0, 2, 20),
+        five_member_host(1, 2, 20).off(),
+        five_member_host(2, 2, 20).off(),
+        five_member_host(3, 3, 12),
+        five_member_host(4, 4, 10),
     ]);
-    assert_eq!(started(&hosts), [0; 0]);
+    assert_eq!(started_agents(&hosts), [0; 0]);
 }
 
 #[test]
 fn members_beyond_the_count_start_if_the_newest_data_lists_them() {
     let mut hosts = Hosts::adopted(&[
-        of_five(0, 4, 20),
-        of_five(1, 4, 20).off(),
-        of_five(2, 4, 20).off(),
-        of_five(3, 4, 20),
-        of_five(4, 4, 20).off(),
+        five_member_host(0, 4, 20),
+        five_member_host(1, 4, 20).off(),
+        five_member_host(2, 4, 20).off(),
+        five_member_host(3, 4, 20),
+        five_member_host(4, 4, 20).off(),
     ]);
-    assert_eq!(started(&hosts), [0; 0]);
+    assert_eq!(started_agents(&hosts), [0; 0]);
     hosts.power_on(4);
-    assert_eq!(started(&hosts), [0, 3, 4]);
+    assert_eq!(started_agents(&hosts), [0, 3, 4]);
 }
 
 #[test]
 fn a_replaced_cluster_waits_for_the_hosts_of_a_later_one() {
     for has_label in [true, false] {
         let mut hosts = Hosts::adopted(&after_fenced_restore(has_label));
-        assert_eq!(started(&hosts), [0; 0], "label: {has_label}");
+        assert_eq!(started_agents(&hosts), [0; 0], "label: {has_label}");
         assert!(
-            matches!(advised(&hosts)[..], [Action::AgentGone { .. }]),
+            matches!(advised_commands(&hosts)[..], [Action::AgentGone { .. }]),
             "{:?}",
-            advised(&hosts)
+            advised_commands(&hosts)
         );
         hosts.power_on(2);
         hosts.power_on(3);
-        assert_eq!(started(&hosts), [2, 3], "label: {has_label}");
+        assert_eq!(started_agents(&hosts), [2, 3], "label: {has_label}");
     }
 }
 
@@ -141,7 +141,7 @@ fn a_replaced_cluster_waits_for_the_hosts_of_a_later_one() {
 fn the_table_has_a_command_for_each_candidate() {
     let mut hosts = Hosts::adopted(&after_fenced_restore(true));
     assert_eq!(
-        table(&hosts),
+        candidate_table(&hosts),
         [
             "etcd-0 on 10.0.0.2 | 2 | unreachable | agent gone 10.0.0.2",
             "etcd-1 on 10.0.0.3 | 2 | unreachable | agent gone 10.0.0.3",
@@ -151,10 +151,10 @@ fn the_table_has_a_command_for_each_candidate() {
         ]
     );
     for agent in 2..5 {
-        hosts.follow(&gone(agent));
+        hosts.run_advised_command(&agent_gone_action(agent));
     }
     assert_eq!(
-        table(&hosts)[3..],
+        candidate_table(&hosts)[3..],
         [
             "etcd-1 on 10.0.0.1, retained | 1 | term 2, index 91 | reseed etcd-1",
             "etcd-0 on 10.0.0.0, retained | 1 | term 2, index 90 | reseed etcd-0",
@@ -167,32 +167,32 @@ fn one_survivor_of_the_later_cluster_is_advised_over_a_majority_of_the_earlier_o
     let mut hosts = Hosts::adopted(&after_fenced_restore(false));
     hosts.power_on(4);
     for agent in [2, 3] {
-        assert_eq!(advised(&hosts), [gone(agent)]);
-        hosts.follow(&gone(agent));
+        assert_eq!(advised_commands(&hosts), [agent_gone_action(agent)]);
+        hosts.run_advised_command(&agent_gone_action(agent));
     }
     assert_eq!(
-        (started(&hosts), advised(&hosts)),
+        (started_agents(&hosts), advised_commands(&hosts)),
         (vec![], vec![reseed(2)])
     );
-    hosts.follow(&reseed(2));
-    assert_eq!(started(&hosts), [4]);
+    hosts.run_advised_command(&reseed(2));
+    assert_eq!(started_agents(&hosts), [4]);
 }
 
 #[test]
 fn the_earlier_cluster_starts_only_on_request_when_the_later_one_is_gone() {
     let mut hosts = Hosts::adopted(&after_fenced_restore(true));
     for agent in 2..5 {
-        hosts.follow(&gone(agent));
+        hosts.run_advised_command(&agent_gone_action(agent));
     }
     assert_eq!(
-        (started(&hosts), advised(&hosts)),
+        (started_agents(&hosts), advised_commands(&hosts)),
         (vec![], vec![reseed(1)])
     );
-    hosts.follow(&reseed(1));
-    assert_eq!(started(&hosts), [1]);
+    hosts.run_advised_command(&reseed(1));
+    assert_eq!(started_agents(&hosts), [1]);
     let source = hosts.run.model.state.restore().unwrap().source();
     assert!(
-        matches!(source, Some(RestoreSource::Reseed(member)) if member.identity.cluster_id == ClusterId(OLD))
+        matches!(source, Some(RestoreSource::Reseed(member)) if member.identity.cluster_id == ClusterId(OLD_CLUSTER))
     );
 }
 
@@ -200,16 +200,16 @@ fn the_earlier_cluster_starts_only_on_request_when_the_later_one_is_gone() {
 fn a_backup_of_a_later_cluster_is_evidence_too() {
     let unlisted = |pod| Host {
         is_up: false,
-        ..Host::new(pod, OLD, 90)
+        ..Host::new(pod, OLD_CLUSTER, 90)
     };
-    let mut hosts = Hosts::adopted(&[Host::new(0, OLD, 90), unlisted(1)]);
-    let mut backup = StoredBackup::new(ClusterId(NEW), "b".into());
-    backup.served_at_ms = Some(NEW * 1000);
+    let mut hosts = Hosts::adopted(&[Host::new(0, OLD_CLUSTER, 90), unlisted(1)]);
+    let mut backup = StoredBackup::new(ClusterId(NEW_CLUSTER), "b".into());
+    backup.served_at_ms = Some(NEW_CLUSTER * 1000);
     hosts.observe(Observation::Backups(StoredBackups::Listed(vec![backup])));
     hosts.power_on(1);
-    assert_eq!(started(&hosts), [0; 0]);
+    assert_eq!(started_agents(&hosts), [0; 0]);
     assert!(
-        matches!(&advised(&hosts)[..], [Action::Restore { backup, .. }] if backup == "b")
+        matches!(&advised_commands(&hosts)[..], [Action::Restore { backup, .. }] if backup == "b")
     );
 }
 
@@ -217,18 +217,19 @@ fn a_backup_of_a_later_cluster_is_evidence_too() {
 fn a_backup_of_another_installation_is_no_evidence() {
     let unlisted = Host {
         is_up: false,
-        ..Host::new(1, OLD, 90)
+        ..Host::new(1, OLD_CLUSTER, 90)
     };
-    let mut hosts = Hosts::adopted(&[Host::new(0, OLD, 90), unlisted]);
-    let backups = [(OLD, "production"), (NEW, "drill")].map(|(cluster, name)| {
-        let mut backup = StoredBackup::new(ClusterId(cluster), name.into());
-        (backup.served_at_ms, backup.installation) =
-            (Some(cluster * 1000), Some(name.into()));
-        backup
-    });
+    let mut hosts = Hosts::adopted(&[Host::new(0, OLD_CLUSTER, 90), unlisted]);
+    let backups =
+        [(OLD_CLUSTER, "production"), (NEW_CLUSTER, "drill")].map(|(cluster, name)| {
+            let mut backup = StoredBackup::new(ClusterId(cluster), name.into());
+            (backup.served_at_ms, backup.installation) =
+                (Some(cluster * 1000), Some(name.into()));
+            backup
+        });
     hosts.observe(Observation::Backups(StoredBackups::Listed(backups.into())));
     hosts.power_on(1);
-    assert_eq!(started(&hosts), [0, 1]);
+    assert_eq!(started_agents(&hosts), [0, 1]);
 }
 
 #[test]
@@ -239,8 +240,8 @@ fn a_volume_with_only_data_that_is_set_aside_is_no_voter_with_a_missing_disk() {
                 set_aside,
                 ..Host::new(0, 0, 0)
             },
-            Host::new(1, OLD, 9),
-            Host::new(2, OLD, 9),
+            Host::new(1, OLD_CLUSTER, 9),
+            Host::new(2, OLD_CLUSTER, 9),
         ])
     };
     let empty = adopted(None).run.model.state;
@@ -249,8 +250,8 @@ fn a_volume_with_only_data_that_is_set_aside_is_no_voter_with_a_missing_disk() {
         Some(VolumeFault::Missing)
     );
 
-    let hosts = adopted(Some(OLD));
-    assert_eq!(started(&hosts), [1, 2]);
+    let hosts = adopted(Some(OLD_CLUSTER));
+    assert_eq!(started_agents(&hosts), [1, 2]);
     assert_eq!(
         hosts.run.model.state.left_volumes()[0].pod(),
         etcd_launch::PodIndex(0)
@@ -261,21 +262,21 @@ fn a_volume_with_only_data_that_is_set_aside_is_no_voter_with_a_missing_disk() {
 fn a_minority_starts_only_with_a_reseed_or_a_returning_host() {
     let unlisted = Host {
         is_up: false,
-        ..Host::new(1, OLD, 9)
+        ..Host::new(1, OLD_CLUSTER, 9)
     };
-    let mut hosts = Hosts::adopted(&[Host::new(0, OLD, 9), unlisted]);
+    let mut hosts = Hosts::adopted(&[Host::new(0, OLD_CLUSTER, 9), unlisted]);
     assert_eq!(
-        (started(&hosts), advised(&hosts)),
+        (started_agents(&hosts), advised_commands(&hosts)),
         (vec![], vec![reseed(0)])
     );
     hosts.power_on(1);
-    assert_eq!(started(&hosts), [0, 1]);
+    assert_eq!(started_agents(&hosts), [0, 1]);
 }
 
 #[test]
 fn an_uninstall_is_advised_only_if_no_volume_has_had_a_leader() {
     for (index, is_advised) in [(0, true), (9, false)] {
-        let hosts = Hosts::adopted(&[Host::new(0, OLD, index)]);
+        let hosts = Hosts::adopted(&[Host::new(0, OLD_CLUSTER, index)]);
         let advice = hosts.condition(Code::NoQuorum).to_string();
         assert_eq!(advice.contains("uninstall"), is_advised, "{advice}");
     }
@@ -285,30 +286,30 @@ fn an_uninstall_is_advised_only_if_no_volume_has_had_a_leader() {
 #[test]
 fn an_older_task_on_another_host_holds_no_volume_back() {
     let mut hosts = Hosts::adopted(&[
-        Host::new(0, OLD, 90).off(),
-        Host::new(0, NEW, 30).off(),
-        Host::new(1, NEW, 30),
+        Host::new(0, OLD_CLUSTER, 90).off(),
+        Host::new(0, NEW_CLUSTER, 30).off(),
+        Host::new(1, NEW_CLUSTER, 30),
     ]);
     hosts.power_on(1);
-    assert_eq!(started(&hosts), [1, 2]);
+    assert_eq!(started_agents(&hosts), [1, 2]);
 }
 
 #[test]
 fn a_pods_volume_of_the_later_cluster_gets_its_first_slot() {
     let mut hosts = Hosts::adopted(&[
-        Host::new(0, OLD, 90),
-        Host::new(0, NEW, 30),
-        Host::new(1, NEW, 30),
+        Host::new(0, OLD_CLUSTER, 90),
+        Host::new(0, NEW_CLUSTER, 30),
+        Host::new(1, NEW_CLUSTER, 30),
     ]);
-    hosts.pass(10);
+    hosts.run_for(10);
     assert_eq!(
-        (started(&hosts), hosts.second_slot_launches),
+        (started_agents(&hosts), hosts.second_slot_launches),
         (vec![1, 2], 0)
     );
     // The old cluster's volume, which has lost the slot, is still listed with its data among the
     // recovery candidates.
-    hosts.pass(120);
-    let table = table(&hosts);
+    hosts.run_for(120);
+    let table = candidate_table(&hosts);
     assert!(
         table
             .iter()
@@ -321,12 +322,12 @@ fn a_pods_volume_of_the_later_cluster_gets_its_first_slot() {
 #[test]
 fn two_volumes_of_one_pod_and_cluster_both_start() {
     let hosts = Hosts::adopted(&[
-        Host::new(0, OLD, 9),
-        Host::new(1, OLD, 9),
-        Host::new(1, OLD, 9),
+        Host::new(0, OLD_CLUSTER, 9),
+        Host::new(1, OLD_CLUSTER, 9),
+        Host::new(1, OLD_CLUSTER, 9),
     ]);
     assert_eq!(
-        (started(&hosts), hosts.second_slot_launches),
+        (started_agents(&hosts), hosts.second_slot_launches),
         (vec![0, 1, 2], 1)
     );
 }
@@ -336,15 +337,15 @@ fn two_volumes_of_one_pod_and_cluster_both_start() {
 #[test]
 fn a_host_that_returns_after_it_was_declared_gone_counts_again() {
     let mut hosts = Hosts::adopted(&[
-        Host::new(0, OLD, 9),
-        Host::new(1, NEW, 5).off(),
-        Host::new(2, NEW, 5).off(),
+        Host::new(0, OLD_CLUSTER, 9),
+        Host::new(1, NEW_CLUSTER, 5).off(),
+        Host::new(2, NEW_CLUSTER, 5).off(),
     ]);
-    hosts.follow(&gone(1));
-    hosts.follow(&gone(2));
-    assert_eq!(advised(&hosts), [reseed(0)]);
+    hosts.run_advised_command(&agent_gone_action(1));
+    hosts.run_advised_command(&agent_gone_action(2));
+    assert_eq!(advised_commands(&hosts), [reseed(0)]);
     hosts.power_on(2);
-    assert_eq!(advised(&hosts), [reseed(2)]);
+    assert_eq!(advised_commands(&hosts), [reseed(2)]);
 }
 
 #[test]
@@ -357,9 +358,9 @@ fn a_retained_volume_is_saved_without_a_member() {
         Err(SaveError::NoVolume(SlotName::of(2)))
     );
     assert_eq!(save(&mut hosts, 1).unwrap().len(), 1);
-    hosts.pass(90);
-    assert_eq!(hosts.exported, [(1, OLD)].into());
-    assert_eq!(started(&hosts), [0; 0]);
+    hosts.run_for(90);
+    assert_eq!(hosts.uploads, [(1, OLD_CLUSTER)].into());
+    assert_eq!(started_agents(&hosts), [0; 0]);
     assert_eq!(
         save(&mut hosts, 1),
         Err(SaveError::AlreadySaved(SlotName::of(1)))
@@ -374,9 +375,9 @@ fn after_two_replacements(cluster_of_tasks: u64, has_label: bool) -> [Host; 5] {
         ..Host::new(pod, cluster_of_tasks, 10).off()
     };
     [
-        Host::new(0, NEW, 30),
-        Host::new(1, NEW, 30),
-        Host::new(2, NEW, 30),
+        Host::new(0, NEW_CLUSTER, 30),
+        Host::new(1, NEW_CLUSTER, 30),
+        Host::new(2, NEW_CLUSTER, 30),
         dead(1),
         dead(2),
     ]
@@ -384,23 +385,27 @@ fn after_two_replacements(cluster_of_tasks: u64, has_label: bool) -> [Host; 5] {
 
 #[test]
 fn a_task_of_the_same_or_an_earlier_cluster_holds_no_volume_back() {
-    for cluster in [NEW, OLD] {
+    for cluster in [NEW_CLUSTER, OLD_CLUSTER] {
         let hosts = Hosts::adopted(&after_two_replacements(cluster, true));
-        assert_eq!(started(&hosts), [0, 1, 2], "tasks of cluster {cluster}");
+        assert_eq!(
+            started_agents(&hosts),
+            [0, 1, 2],
+            "tasks of cluster {cluster}"
+        );
     }
 }
 
 #[test]
 fn an_unlabelled_task_holds_a_volume_back_until_its_host_is_gone() {
-    let mut hosts = Hosts::adopted(&after_two_replacements(NEW, false));
-    assert_eq!(started(&hosts), [0; 0]);
-    hosts.follow(&gone(3));
-    assert_eq!(started(&hosts), [0, 1]);
+    let mut hosts = Hosts::adopted(&after_two_replacements(NEW_CLUSTER, false));
+    assert_eq!(started_agents(&hosts), [0; 0]);
+    hosts.run_advised_command(&agent_gone_action(3));
+    assert_eq!(started_agents(&hosts), [0, 1]);
 }
 
 #[test]
 fn a_volume_that_the_adoption_may_still_start_is_not_exported() {
-    let mut hosts = Hosts::adopted(&after_two_replacements(NEW, false));
+    let mut hosts = Hosts::adopted(&after_two_replacements(NEW_CLUSTER, false));
     let refusal = save::request(&mut hosts.run.model, SlotName::of(1)).unwrap_err();
     assert!(matches!(refusal, SaveError::MayStillStart(_)), "{refusal}");
 }
@@ -412,19 +417,19 @@ fn the_label_of_each_task_counts_if_a_pod_was_replaced_twice() {
     let dead = |started_ms| Host {
         has_label: true,
         started_ms,
-        ..Host::new(1, NEW, 10).off()
+        ..Host::new(1, NEW_CLUSTER, 10).off()
     };
-    let intact = |pod| Host::new(pod, NEW, 30);
+    let intact = |pod| Host::new(pod, NEW_CLUSTER, 30);
     let hosts = Hosts::adopted(&[intact(0), intact(1), dead(1_500), dead(1_800)]);
-    assert_eq!(started(&hosts), [0, 1]);
+    assert_eq!(started_agents(&hosts), [0, 1]);
 }
 
 #[test]
 fn new_options_bring_another_executor_to_volumes_that_are_compared() {
     let mut hosts = Hosts::adopted(&[
-        Host::new(0, OLD, 9),
-        Host::new(1, OLD, 9).off(),
-        Host::new(2, OLD, 9).off(),
+        Host::new(0, OLD_CLUSTER, 9),
+        Host::new(1, OLD_CLUSTER, 9).off(),
+        Host::new(2, OLD_CLUSTER, 9).off(),
     ]);
     let model = &mut hosts.run.model;
     let tuning = model.target.tuning.clone();
@@ -449,7 +454,7 @@ fn new_options_bring_another_executor_to_volumes_that_are_compared() {
     );
 
     hosts.power_on(1);
-    assert_eq!(started(&hosts), [0, 1]);
+    assert_eq!(started_agents(&hosts), [0, 1]);
     let model = &hosts.run.model;
     let config = model.state.slots()[SlotName::of(0)]
         .launch_config()

@@ -771,7 +771,8 @@ fn conditions_with(
 
 /// What operators read of the service's wait after this decision.
 fn service_text(model: &Model, decision: &Decision) -> Option<String> {
-    let status = etcd_planner::status::status(model, &SchedulerFacts::after(decision));
+    let status =
+        etcd_planner::status::status(model, &SchedulerFacts::from_decision(decision));
     Some(status.service_wait?.text)
 }
 

@@ -6,7 +6,7 @@ use super::*;
 
 const TWO: SlotName = SlotName::of(2);
 
-fn reason(model: &Model) -> String {
+fn waiting_reason(model: &Model) -> String {
     let decision = plan(model, &turn_at(NOW));
     decision.waiting[&TWO].to_string()
 }
@@ -33,7 +33,7 @@ fn a_member_that_ran_before_is_not_starting() {
     let mut probe = |answer| {
         let probe = Probe { at: NOW, answer };
         model.update_seen(TWO, |it| it.set_probe(Some(probe)));
-        reason(&model)
+        waiting_reason(&model)
     };
     let unreachable_reason = probe(Err("no route to host".into()));
     let why = "etcd is not healthy: no route to host";
@@ -55,7 +55,7 @@ fn a_member_that_ran_before_is_not_starting() {
 fn the_agent_of_a_member_that_was_just_launched_is_not_unreachable() {
     let mut model = reconciled(TaskState::Unreachable);
     model.update_seen(TWO, |it| it.set_probe(None));
-    assert!(reason(&model).contains("agent 10.0.0.2 is unreachable"));
+    assert!(waiting_reason(&model).contains("agent 10.0.0.2 is unreachable"));
     let launch = model
         .state
         .edit_slots()
@@ -65,7 +65,7 @@ fn the_agent_of_a_member_that_was_just_launched_is_not_unreachable() {
         .as_mut();
     launch.unwrap().task_id = TaskId("task-new".into());
     let why = "waiting for Mesos to report the task's status";
-    assert_eq!(reason(&model), why);
+    assert_eq!(waiting_reason(&model), why);
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn a_launch_that_is_due_waits_for_no_time() {
         failures.in_a_row = 2;
         failures.last = Some("TASK_FAILED".into());
         failures.retry_at = Some(Timestamp(until));
-        reason(&model)
+        waiting_reason(&model)
     };
     let why = "failed 2 times in a row, and is tried again within 5 minutes: TASK_FAILED";
     assert_eq!(failed_until(NOW.0 + 1), why);
@@ -90,7 +90,7 @@ fn a_launch_that_is_due_waits_for_no_time() {
     assert_eq!(failed_until(NOW.0), why);
     // The reason is the same while the scheduler is not connected to a Mesos master.
     model.observed.mesos = MesosLink::default();
-    assert_eq!(reason(&model), why);
+    assert_eq!(waiting_reason(&model), why);
 }
 
 #[test]

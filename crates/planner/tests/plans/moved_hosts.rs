@@ -15,7 +15,7 @@ use super::*;
 use crate::observing::ObserveAt;
 
 /// Returns what the master reports about an agent whose address has changed.
-fn moved(agent: u16) -> AgentFacts {
+fn moved_agent(agent: u16) -> AgentFacts {
     AgentFacts {
         address: format!("10.0.9.{agent}:5051"),
         ..facts(agent)
@@ -23,7 +23,7 @@ fn moved(agent: u16) -> AgentFacts {
 }
 
 /// Returns what the master reports about an agent whose address is unchanged.
-fn unmoved(agent: u16) -> AgentFacts {
+fn unmoved_agent(agent: u16) -> AgentFacts {
     AgentFacts {
         address: format!("10.0.0.{agent}:5051"),
         ..facts(agent)
@@ -41,7 +41,7 @@ fn address(model: &Model, pod: u16) -> String {
 fn the_others_learn_where_a_member_is() {
     let mut model = service(Parallel, 3);
     fail(&mut model, 1);
-    let agents = vec![unmoved(0), moved(1), unmoved(2)];
+    let agents = vec![unmoved_agent(0), moved_agent(1), unmoved_agent(2)];
     model.apply(Event::Agents(agents), NOW);
     assert_eq!(address(&model, 0), "10.0.0.0");
     assert_eq!(address(&model, 1), "10.0.9.1");
@@ -64,19 +64,24 @@ fn an_agent_with_a_new_id_is_found_without_offers() {
     let mut model = service(Parallel, 3);
     let returned = AgentFacts {
         id: AgentId("agent-new".into()),
-        ..moved(1)
+        ..moved_agent(1)
     };
     let agent_of = |model: &Model| {
         let placement = model.state.slots()[SlotName::of(1)].placement();
         placement.unwrap().agent_id.0.clone()
     };
-    let both = vec![unmoved(0), unmoved(1), unmoved(2), returned.clone()];
+    let both = vec![
+        unmoved_agent(0),
+        unmoved_agent(1),
+        unmoved_agent(2),
+        returned.clone(),
+    ];
     model.apply(Event::Agents(both), NOW);
     assert_eq!(agent_of(&model), "agent-1");
 
     // Mesos has not yet reported that the old agent's task is gone, so the pod keeps the old agent
     // ID.
-    let agents = vec![unmoved(0), returned, unmoved(2)];
+    let agents = vec![unmoved_agent(0), returned, unmoved_agent(2)];
     model.apply(Event::Agents(agents.clone()), NOW);
     assert_eq!(agent_of(&model), "agent-1");
     let seen = TaskSeen {
@@ -119,7 +124,7 @@ fn a_new_master_that_is_silent_about_a_task_is_asked_for_offers() {
 #[test]
 fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
     let mut model = service(Parallel, 3);
-    model.apply(Event::Agents((0..3).map(moved).collect()), NOW);
+    model.apply(Event::Agents((0..3).map(moved_agent).collect()), NOW);
     for pod in 0..3 {
         let name = SlotName::of(pod);
         let seen = TaskSeen {
@@ -196,8 +201,14 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
 
     // If one member keeps its old address, the members find each other through it, so no reseed is
     // needed.
-    model.apply(Event::Agents(vec![moved(0), moved(1), unmoved(2)]), NOW);
-    assert_eq!(validate_reseed(&model), Err(RestoreRefusal::MostRun));
+    model.apply(
+        Event::Agents(vec![moved_agent(0), moved_agent(1), unmoved_agent(2)]),
+        NOW,
+    );
+    assert_eq!(
+        validate_reseed(&model),
+        Err(RestoreRefusal::MajorityStillRunning)
+    );
     assert_eq!(plan(&model, &turn_at(NOW)).service_waiting, None);
 }
 
@@ -219,7 +230,7 @@ fn initial_members_that_have_moved_begin_anew_only_if_few_were_launched() {
             .slots
             .values_mut()
             .for_each(|it| it.set_probe(None));
-        model.apply(Event::Agents((0..3).map(moved).collect()), NOW);
+        model.apply(Event::Agents((0..3).map(moved_agent).collect()), NOW);
         let cluster = plan(&model, &turn_at(NOW)).state.cluster().clone();
         cluster.phase() == MembersPhase::Stopping
     };

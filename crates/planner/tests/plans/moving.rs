@@ -6,8 +6,8 @@ use etcd_planner::health::assess;
 use etcd_planner::model::command::Command;
 use etcd_planner::model::offer::{Bundle, Domain, Offer, OfferId};
 use etcd_planner::model::state::{
-    FailureCause, FailureOutcome, NewPlace, ReplaceCause, ReplaceMethod, ReplaceOptions,
-    Resize, ResizeStage, Update, UpdateAttempt,
+    FailureCause, FailureOutcome, ReplaceCause, ReplaceLocation, ReplaceMethod,
+    ReplaceOptions, Resize, ResizeStage, Update, UpdateAttempt,
 };
 use etcd_planner::model::target::LaunchConfig;
 
@@ -163,7 +163,7 @@ fn a_request_outlasts_a_port_that_is_taken() {
     let (pod, how) = (
         SlotName::of(1),
         ReplaceOptions {
-            place: NewPlace::Elsewhere,
+            place: ReplaceLocation::Elsewhere,
             force: false,
         },
     );
@@ -238,7 +238,7 @@ fn a_move_keeps_the_way_back() {
     let state = plan(&run.model, &turn_at(run.now)).state;
     let pod = &state.slots()[SlotName::of(1)];
     assert!(pod.replacement().request().is_some(), "it is to move");
-    assert_eq!(pod.updating().unwrap().previous_config, healthy);
+    assert_eq!(pod.update_attempt().unwrap().previous_config, healthy);
 }
 
 /// The move waits until all are healthy, and the member may need the new options for that.
@@ -283,7 +283,7 @@ fn a_move_that_is_cancelled_leaves_the_launch_config_as_it_is() {
         .apply(Command::CancelReplace { pod }.by("alice"), run.now);
     let state = plan(&run.model, &turn_at(run.now)).state;
     let slot = &state.slots()[pod];
-    assert_eq!(slot.updating(), None);
+    assert_eq!(slot.update_attempt(), None);
     assert!(run.model.target.is_launch_config_of(slot));
 }
 
@@ -413,7 +413,7 @@ fn the_preview_names_a_port_that_no_agent_has() {
         Event::Agents((0..3).map(super::lost_hosts::facts).collect()),
         run.now,
     );
-    assert_eq!(rollout::predict(&run.model).missing_ports, [2180]);
+    assert_eq!(rollout::preview_offline(&run.model).missing_ports, [2180]);
 }
 
 /// The old member of etcd-2 holds the only agent that could become free, and leaves only once all voters are healthy.

@@ -6,17 +6,20 @@ use etcd_launch::health::LinkState;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::state::VolumeFault;
 
-use super::ticking::{ONE, Service, only, refused};
+use super::ticking::{ONE, Service, only_on, refuse_connections};
 
 #[test]
 fn a_dead_etcd_with_a_silent_executor_names_the_executor_at_once() {
     let mut service = Service::healthy(3);
-    service.pass(30, only(ONE, |sources| sources.executor = None));
+    service.run_for(
+        30,
+        only_on(ONE, |sources| sources.executor_diagnostics = None),
+    );
     let member = service.slot(ONE).membership().member_id().unwrap();
-    service.pass(15, |pod, sources| {
+    service.run_for(15, |pod, sources| {
         if pod == ONE {
-            refused(sources);
-            sources.executor = None;
+            refuse_connections(sources);
+            sources.executor_diagnostics = None;
         } else {
             sources
                 .links
@@ -38,18 +41,18 @@ fn another_members_data_on_a_volume_advises_a_reset() {
         .edit_volume(&id)
         .edit_fault()
         .replace(VolumeFault::Foreign);
-    service.pass(5, only(ONE, refused));
+    service.run_for(5, only_on(ONE, refuse_connections));
     service.assert_next_step(Code::VolumeUnusable, "`pod reset etcd-1`");
 }
 
 #[test]
 fn a_restart_that_the_executor_announces_is_counted_and_is_a_fault_only_once_overdue() {
     let mut service = Service::healthy(3);
-    service.pass(20, |_, _| {});
+    service.run_for(20, |_, _| {});
     let member = service.slot(ONE).membership().member_id().unwrap();
     let is_away = |pod, sources: &mut _| {
         if pod == ONE {
-            refused(sources);
+            refuse_connections(sources);
         } else {
             sources
                 .links
@@ -59,11 +62,11 @@ fn a_restart_that_the_executor_announces_is_counted_and_is_a_fault_only_once_ove
     };
     service.observe(Observation::AnnouncedRestart(ONE));
     assert_eq!(
-        service.pass(12, is_away),
+        service.run_for(12, is_away),
         Verdict::Changing,
         "{:?}",
         service.faults()
     );
     assert_eq!(service.model.restarts(ONE).count, 1);
-    assert_eq!(service.pass(20, is_away), Verdict::Degraded);
+    assert_eq!(service.run_for(20, is_away), Verdict::Degraded);
 }

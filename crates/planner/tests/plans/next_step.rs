@@ -13,16 +13,16 @@ use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
 use etcd_planner::model::state::{Update, UpdateAttempt, VolumeFault};
 
-use super::ticking::{ONE, Service, Sources, no_leader, only, refused};
+use super::ticking::{ONE, Service, Sources, no_leader, only_on, refuse_connections};
 use super::*;
 
-fn files(name: &str) -> [String; 2] {
+fn certificate_files(name: &str) -> [String; 2] {
     ["crt", "key"].map(|extension| format!("/{name}.{extension}"))
 }
 
-fn pre_issued() -> Service {
+fn with_pre_issued_certificates() -> Service {
     let mut service = Service::healthy(3);
-    service.model.target.tuning.certificate = Some(files("old"));
+    service.model.target.tuning.certificate = Some(certificate_files("old"));
     for slot in service.model.state.edit_slots().values_mut() {
         *slot.edit_launch_config() = Some(service.model.target.launch_config_for(slot));
     }
@@ -31,22 +31,26 @@ fn pre_issued() -> Service {
 
 fn reports_wrong_key(sources: &mut Sources) {
     let mut error = CertificateError::default();
-    (error.files, error.prevents_start) = (files("old"), true);
+    (error.files, error.prevents_start) = (certificate_files("old"), true);
     error.cause = "the key does not match".into();
-    sources.executor.as_mut().unwrap().certificate_error = Some(error);
+    sources
+        .executor_diagnostics
+        .as_mut()
+        .unwrap()
+        .certificate_error = Some(error);
 }
 
-fn wrong_key(sources: &mut Sources) {
+fn fails_with_wrong_key(sources: &mut Sources) {
     reports_wrong_key(sources);
-    refused(sources);
+    refuse_connections(sources);
     sources.serves_executor = Some(false);
 }
 
 #[test]
 fn a_wrong_key_is_no_lost_quorum() {
-    let mut service = pre_issued();
+    let mut service = with_pre_issued_certificates();
     assert_eq!(
-        service.pass(40, |_, sources| wrong_key(sources)),
+        service.run_for(40, |_, sources| fails_with_wrong_key(sources)),
         Verdict::Down
     );
     assert_eq!(service.faults(), [Code::CertificateUnusable]);
@@ -71,9 +75,9 @@ fn a_wrong_key_is_no_lost_quorum() {
 
 #[test]
 fn a_member_that_could_not_start_again_is_not_restarted() {
-    for fault in [reports_wrong_key, wrong_key] {
-        let mut service = pre_issued();
-        service.pass(20, only(ONE, fault));
+    for fault in [reports_wrong_key, fails_with_wrong_key] {
+        let mut service = with_pre_issued_certificates();
+        service.run_for(20, only_on(ONE, fault));
         let refusal = Command::RestartPod { pod: ONE }
             .validate(&service.model, "alice".into())
             .unwrap_err();
@@ -94,7 +98,9 @@ fn only_a_correcting_update_or_a_replacement_stops_it() {
             false,
         ),
         (
-            |service| service.model.target.tuning.certificate = Some(files("new")),
+            |service| {
+                service.model.target.tuning.certificate = Some(certificate_files("new"))
+            },
             true,
         ),
         (
@@ -111,11 +117,11 @@ fn only_a_correcting_update_or_a_replacement_stops_it() {
         ),
     ];
     for (row, (change, stops)) in rows.into_iter().enumerate() {
-        let mut service = pre_issued();
-        service.pass(20, only(ONE, wrong_key));
+        let mut service = with_pre_issued_certificates();
+        service.run_for(20, only_on(ONE, fails_with_wrong_key));
         change(&mut service);
-        service.pass(200, only(ONE, wrong_key));
-        assert_eq!(service.count("kill") > 0, stops, "row {row}");
+        service.run_for(200, only_on(ONE, fails_with_wrong_key));
+        assert_eq!(service.effect_count("kill") > 0, stops, "row {row}");
     }
 }
 
@@ -123,7 +129,7 @@ fn only_a_correcting_update_or_a_replacement_stops_it() {
 fn a_slow_disk_explains_only_its_own_member() {
     for (slow, code) in [(0, Code::Degraded), (1, Code::SlowDisk)] {
         let mut service = Service::healthy(3);
-        service.pass(40, only(ONE, refused));
+        service.run_for(40, only_on(ONE, refuse_connections));
         let components = ComponentFacts {
             slow_disks: vec![(SlotName::of(slow), 109)],
             ..ComponentFacts::default()
@@ -142,24 +148,24 @@ fn a_slow_disk_explains_only_its_own_member() {
 fn a_failed_launch_stays_the_cause_until_etcd_starts() {
     let mut service = Service::healthy(3);
     service.relaunch(ONE);
-    service.report(ONE, Phase::Preparing);
+    service.report_phase(ONE, Phase::Preparing);
     service.model.update_seen(ONE, |seen| {
         seen.task.as_mut().unwrap().state = TaskState::Starting
     });
     let failures = service.slot(ONE).edit_failures();
     (failures.in_a_row, failures.last) = (1, Some("Failed to fetch".into()));
-    service.pass(10, only(ONE, refused));
+    service.run_for(10, only_on(ONE, refuse_connections));
     assert!(service.faults().contains(&Code::BackOff));
     assert_eq!(
         most_urgent(&service.conditions),
         None,
         "the launch may work"
     );
-    service.pass(25, only(ONE, refused));
+    service.run_for(25, only_on(ONE, refuse_connections));
     service.assert_next_step(Code::BackOff, "Failed to fetch");
     service.assert_next_step(Code::BackOff, "--executor");
-    service.report(ONE, Phase::EtcdStarted);
-    service.pass(1, only(ONE, refused));
+    service.report_phase(ONE, Phase::EtcdStarted);
+    service.run_for(1, only_on(ONE, refuse_connections));
     assert!(!service.faults().contains(&Code::BackOff));
 }
 
@@ -185,12 +191,12 @@ fn a_reseed_is_advised_while_pods_without_data_are_launched_again() {
         (launch.generation, launch.seen) = (generation, false);
         service.model.update_seen(pod, |seen| seen.task = None);
     }
-    service.pass(15, |pod, sources| {
+    service.run_for(15, |pod, sources| {
         if pod == survivor {
             no_leader(sources);
         } else {
-            refused(sources);
-            sources.executor = None;
+            refuse_connections(sources);
+            sources.executor_diagnostics = None;
         }
     });
     service.assert_next_step(Code::NoQuorum, "`pod restart etcd-1`");
@@ -205,16 +211,16 @@ fn set_task_state(service: &mut Service, state: TaskState) {
 
 #[test]
 fn an_executor_gets_time_to_report_after_its_agent_has_returned() {
-    let silent = |sources: &mut Sources| sources.executor = None;
+    let silent = |sources: &mut Sources| sources.executor_diagnostics = None;
     let mut service = Service::healthy(3);
     set_task_state(&mut service, TaskState::Unreachable);
-    service.pass(60, only(ONE, silent));
+    service.run_for(60, only_on(ONE, silent));
     service.assert_next_step(Code::AgentUnreachable, "Its etcd serves");
 
     set_task_state(&mut service, TaskState::Running);
-    service.pass(3, only(ONE, silent));
+    service.run_for(3, only_on(ONE, silent));
     assert_eq!(service.faults(), []);
-    service.pass(60, only(ONE, silent));
+    service.run_for(60, only_on(ONE, silent));
     service.assert_next_step(Code::ExecutorSilent, "etcd-executor");
 }
 
@@ -238,9 +244,9 @@ fn a_paused_recovery_is_resumed_once_all_agents_are_back() {
         }));
     };
     let first_two_remedies = |service: &mut Service| {
-        service.pass(40, |_, sources| {
-            refused(sources);
-            sources.executor = None;
+        service.run_for(40, |_, sources| {
+            refuse_connections(sources);
+            sources.executor_diagnostics = None;
         });
         let step = most_urgent(&service.conditions).unwrap();
         assert_eq!(step.code, Code::NoQuorum);
@@ -269,7 +275,7 @@ fn each_attempt_to_defragment_the_leader_asks_for_a_transfer() {
     let (event, _) = defragment.validate(&service.model, "alice".into()).unwrap();
     service.apply(event);
     // The leadership transfer never succeeds.
-    service.pass(200, |_, _| {});
+    service.run_for(200, |_, _| {});
     let transfers = service
         .effects
         .iter()
@@ -296,12 +302,13 @@ fn a_failed_update_quotes_the_fatal_line_of_etcd() {
     });
     service.relaunch(ONE);
     let exits = |sources: &mut Sources| {
-        refused(sources);
-        sources.executor.as_mut().unwrap().exit_reason = Some("listener failed".into());
+        refuse_connections(sources);
+        sources.executor_diagnostics.as_mut().unwrap().exit_reason =
+            Some("listener failed".into());
     };
     for crashes in 1..=3 {
-        service.report(ONE, super::ticking::crashed(crashes));
-        service.pass(6, only(ONE, exits));
+        service.report_phase(ONE, super::ticking::crashed_phase(crashes));
+        service.run_for(6, only_on(ONE, exits));
     }
     let failure = service.slot(ONE).update_failure().cloned().unwrap();
     assert!(failure.why.contains("listener failed"), "{}", failure.why);
@@ -322,9 +329,9 @@ fn a_member_of_a_new_cluster_names_the_others_that_it_waits_for() {
         let phase = if pod == ONE {
             Phase::EtcdStarted
         } else {
-            super::ticking::crashed(1)
+            super::ticking::crashed_phase(1)
         };
-        service.report(pod, phase);
+        service.report_phase(pod, phase);
     }
     let reason = plan(&service.model, &turn_at(service.now)).waiting[&ONE].to_string();
     assert!(reason.contains("waits for etcd-0, etcd-2"), "{reason}");

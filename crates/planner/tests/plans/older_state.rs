@@ -19,20 +19,20 @@ use super::lost_hosts::offer_of_place;
 use super::resizing::Run;
 use super::*;
 
-const OTHER: ClusterId = ClusterId(0x0e);
+const OTHER_CLUSTER: ClusterId = ClusterId(0x0e);
 
-fn stray() -> TaskId {
+fn stray_task_id() -> TaskId {
     TaskId("of-another-cluster".into())
 }
 
-fn observe(run: &mut Run, list: TaskList) {
+fn observe_task_list(run: &mut Run, list: TaskList) {
     let now = MonotonicTime::new(run.now, Duration::ZERO);
     run.model.observe(Observation::Tasks(list), now, now);
 }
 
 fn report_stray(run: &mut Run, verdict: TaskVerdict) {
     let status = TaskStatus {
-        task_id: stray(),
+        task_id: stray_task_id(),
         agent_id: Some(AgentId("agent-7".into())),
         verdict,
         words: String::new(),
@@ -51,16 +51,16 @@ fn with_stray(do_members_run: bool) -> Run {
         (0..3).for_each(|pod| run.ends(pod));
         run.wait(5);
     }
-    observe(&mut run, TaskList::Pending);
+    observe_task_list(&mut run, TaskList::Pending);
     report_stray(&mut run, TaskVerdict::Alive(TaskState::Running));
     run
 }
 
-fn listed(cluster: ClusterId, since: Timestamp) -> TaskList {
+fn stray_task_list(cluster: ClusterId, since: Timestamp) -> TaskList {
     let task = FoundTask {
         reservation_id: pod(7).placement().cloned().unwrap().reservation_id,
-        task_id: stray(),
-        executor_id: ExecutorId(stray().0),
+        task_id: stray_task_id(),
+        executor_id: ExecutorId(stray_task_id().0),
         agent_id: AgentId("agent-7".into()),
         since,
         has_answered: true,
@@ -68,8 +68,8 @@ fn listed(cluster: ClusterId, since: Timestamp) -> TaskList {
     TaskList::Listed(vec![LabelledTask::new(&task, SlotName::of(0), cluster)])
 }
 
-fn later() -> TaskList {
-    listed(OTHER, NOW.plus(Duration::from_secs(1)))
+fn later_cluster_task_list() -> TaskList {
+    stray_task_list(OTHER_CLUSTER, NOW.plus(Duration::from_secs(1)))
 }
 
 /// Returns whether the next planner pass kills the unknown task, and whether it launches a member
@@ -105,17 +105,17 @@ fn only_a_task_that_may_be_later_holds_back_the_members() {
         .cluster_id;
     for (list, expected) in [
         (TaskList::Pending, (false, false)),
-        (later(), (false, false)),
-        (listed(OTHER, Timestamp(0)), (false, true)),
+        (later_cluster_task_list(), (false, false)),
+        (stray_task_list(OTHER_CLUSTER, Timestamp(0)), (false, true)),
         // A task of the same cluster may run a member that is newer than the persisted state.
-        (listed(own_cluster, NOW), (false, false)),
+        (stray_task_list(own_cluster, NOW), (false, false)),
         // An unlisted task is a volume reader, a backup verification, or a member without a cluster
         // label.
         (TaskList::Listed(Vec::new()), (true, true)),
         (TaskList::Unavailable, (true, true)),
     ] {
         let mut run = with_stray(false);
-        observe(&mut run, list.clone());
+        observe_task_list(&mut run, list.clone());
         assert_eq!(kills_and_launches(&mut run), expected, "{list:?}");
     }
 }
@@ -138,7 +138,7 @@ fn a_master_that_does_not_answer_is_not_asked_for_ever_while_members_serve() {
 fn retain_volume_of_stray(run: &mut Run) {
     let placement = pod(7).placement().cloned().unwrap();
     let former = Volume::left_by(etcd_launch::PodIndex(0), placement, NOW, "fenced")
-        .for_operator();
+        .retained_for_operator();
     run.model.state.edit_left_volumes().push(former);
 }
 
@@ -146,10 +146,13 @@ fn retain_volume_of_stray(run: &mut Run) {
 /// killed because a restore may need its volume.
 #[test]
 fn an_earlier_task_on_a_retained_volume_is_killed() {
-    for (list, is_killed) in [(listed(OTHER, Timestamp(0)), true), (later(), false)] {
+    for (list, is_killed) in [
+        (stray_task_list(OTHER_CLUSTER, Timestamp(0)), true),
+        (later_cluster_task_list(), false),
+    ] {
         let mut run = with_stray(false);
         retain_volume_of_stray(&mut run);
-        observe(&mut run, list);
+        observe_task_list(&mut run, list);
         assert_eq!(kills_and_launches(&mut run).0, is_killed);
     }
 }
@@ -158,7 +161,7 @@ fn an_earlier_task_on_a_retained_volume_is_killed() {
 fn the_hold_hides_a_save_like_all_other_conditions() {
     let mut run = with_stray(false);
     retain_volume_of_stray(&mut run);
-    observe(&mut run, later());
+    observe_task_list(&mut run, later_cluster_task_list());
     run.model.observed.agents = None;
     save::request(&mut run.model, SlotName::of(0)).unwrap();
     let codes: Vec<Code> = conditions(&mut run)
@@ -172,19 +175,19 @@ fn the_hold_hides_a_save_like_all_other_conditions() {
 #[test]
 fn a_recorded_cluster_that_serves_is_the_current_one() {
     let mut run = with_stray(true);
-    observe(&mut run, later());
+    observe_task_list(&mut run, later_cluster_task_list());
     assert!(kills_and_launches(&mut run).0);
 }
 
 #[test]
 fn the_hold_ends_with_the_tasks_and_with_an_uninstall() {
     let mut run = with_stray(false);
-    observe(&mut run, later());
+    observe_task_list(&mut run, later_cluster_task_list());
     report_stray(&mut run, TaskVerdict::Over(TaskEnd::Gone));
     assert!(kills_and_launches(&mut run).1);
 
     let mut run = with_stray(false);
-    observe(&mut run, later());
+    observe_task_list(&mut run, later_cluster_task_list());
     let uninstall = Command::Uninstall {
         skip_lost_agents: false,
         service: "etcd".into(),
@@ -197,7 +200,7 @@ fn the_hold_ends_with_the_tasks_and_with_an_uninstall() {
 #[test]
 fn status_shows_both_clusters_and_advises_no_command_that_deletes_data() {
     let mut run = with_stray(false);
-    observe(&mut run, later());
+    observe_task_list(&mut run, later_cluster_task_list());
     let conditions = conditions(&mut run);
     assert!(
         conditions
@@ -209,5 +212,8 @@ fn status_shows_both_clusters_and_advises_no_command_that_deletes_data() {
     let rows = conditions[0].candidates.iter();
     let mut clusters: Vec<_> = rows.map(|row| row.cluster_id.clone().unwrap()).collect();
     clusters.dedup();
-    assert_eq!((clusters.len(), &clusters[0]), (2, &OTHER.to_string()));
+    assert_eq!(
+        (clusters.len(), &clusters[0]),
+        (2, &OTHER_CLUSTER.to_string())
+    );
 }

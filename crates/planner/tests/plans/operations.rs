@@ -2,17 +2,17 @@
 //! cancelled, is superseded, or outlasts a restart of the scheduler.
 
 use etcd_planner::commands::operations::{
-    self, FailureMode, GoalStage, Relation, StartedWith,
+    self, FailureMode, GoalStage, Relation, StartupOptionsChange,
 };
 use etcd_planner::model::command::Command;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
 use etcd_planner::model::state::{
-    Goal, NewPlace, OperationId, OperationResult, TargetId, UpdateGoal,
+    Goal, OperationId, OperationResult, ReplaceLocation, TargetId, UpdateGoal,
 };
 use etcd_planner::status::{SchedulerFacts, status};
 
-use super::ticking::{ONE, Service, answering, only, refused};
+use super::ticking::{ONE, Service, answering_phase, only_on, refuse_connections};
 use super::*;
 
 fn send(service: &mut Service, command: Command, by: &str) -> OperationId {
@@ -61,9 +61,9 @@ fn restore() -> Command {
 fn a_restart_succeeds_only_once_another_task_serves() {
     let mut service = Service::healthy(3);
     let id = send(&mut service, Command::RestartPod { pod: ONE }, "alice");
-    service.pass(15, |_, _| {});
+    service.run_for(15, |_, _| {});
     assert_eq!(
-        (service.count("kill") > 0, result(&service, id)),
+        (service.effect_count("kill") > 0, result(&service, id)),
         (true, None)
     );
 
@@ -72,10 +72,10 @@ fn a_restart_succeeds_only_once_another_task_serves() {
     let launch = slot.edit_launch().as_mut().unwrap();
     (launch.task_id.0, launch.stop_asked) = ("next".to_owned(), None);
     service.relaunch(ONE);
-    service.pass(3, only(ONE, refused));
+    service.run_for(3, only_on(ONE, refuse_connections));
     assert_eq!(result(&service, id), None);
-    service.report(ONE, answering(ONE));
-    service.pass(3, |_, _| {});
+    service.report_phase(ONE, answering_phase(ONE));
+    service.run_for(3, |_, _| {});
     assert_eq!(result(&service, id), Some(OperationResult::Succeeded));
 }
 
@@ -84,18 +84,18 @@ fn a_replacement_fails_with_its_cause() {
     let mut service = Service::healthy(3);
     let id = send(
         &mut service,
-        Command::replace(ONE, NewPlace::Elsewhere),
+        Command::replace(ONE, ReplaceLocation::Elsewhere),
         "alice",
     );
-    service.pass(5, |_, _| {});
+    service.run_for(5, |_, _| {});
     assert_eq!(result(&service, id), None);
-    service.pass(70, |_, _| {});
+    service.run_for(70, |_, _| {});
     assert_ended(&service, id, "Failed(\"etcd-1 was not replaced: ");
 }
 
 #[test]
 fn a_later_command_ends_the_operation_in_the_same_write() {
-    let replace = || Command::replace(ONE, NewPlace::Any);
+    let replace = || Command::replace(ONE, ReplaceLocation::Any);
     let defragment = || Command::Maintain {
         pod: None,
         keep_revisions: None,
@@ -171,7 +171,7 @@ fn a_later_update_ends_an_earlier_one_only_if_it_undoes_a_change() {
             send(&mut service, first, "alice"),
             send(&mut service, second, "bob"),
         );
-        service.pass(2, |_, _| {});
+        service.run_for(2, |_, _| {});
         assert_ended(&service, first, expected);
         assert_ended(&service, second, "Succeeded");
     }
@@ -180,22 +180,26 @@ fn a_later_update_ends_an_earlier_one_only_if_it_undoes_a_change() {
 #[test]
 fn an_update_waits_for_a_quorum_but_not_for_a_failed_member() {
     let mut service = Service::healthy(3);
-    service.pass(20, |_, sources| refused(sources));
+    service.run_for(20, |_, sources| refuse_connections(sources));
     let id = send(&mut service, Command::AwaitTarget, "alice");
-    service.pass(2, |_, sources| refused(sources));
+    service.run_for(2, |_, sources| refuse_connections(sources));
     let operation = service.model.state.operations().get(id).unwrap();
     assert_eq!(
         operations::progress(&service.model, operation).stage,
         GoalStage::AwaitingQuorum
     );
-    service.pass(3, only(ONE, refused));
+    service.run_for(3, only_on(ONE, refuse_connections));
     assert_eq!(result(&service, id), Some(OperationResult::Succeeded));
 }
 
 #[test]
 fn a_restart_of_the_scheduler_fails_only_the_jobs_of_its_controllers() {
     let mut service = Service::healthy(3);
-    let replacement = send(&mut service, Command::replace(ONE, NewPlace::Any), "alice");
+    let replacement = send(
+        &mut service,
+        Command::replace(ONE, ReplaceLocation::Any),
+        "alice",
+    );
     let backup = operations::add(
         &mut service.model,
         "take backup b1".to_owned(),
@@ -206,7 +210,7 @@ fn a_restart_of_the_scheduler_fails_only_the_jobs_of_its_controllers() {
     service.model.state = serde_json::from_str(&stored).unwrap();
     operations::record_start(
         &mut service.model.state,
-        StartedWith::SameOptions,
+        StartupOptionsChange::SameOptions,
         "DC/OS",
         service.now,
     );
@@ -220,7 +224,7 @@ fn a_restart_of_the_scheduler_fails_only_the_jobs_of_its_controllers() {
     );
 }
 
-fn announce(service: &mut Service, option: &str, by: &str) -> OperationId {
+fn announce_update(service: &mut Service, option: &str, by: &str) -> OperationId {
     send(
         service,
         Command::AnnounceUpdate([option.to_owned()].into()),
@@ -229,24 +233,24 @@ fn announce(service: &mut Service, option: &str, by: &str) -> OperationId {
 }
 
 /// Records that a scheduler has started on DC/OS with a changed value of `option`.
-fn start_with(service: &mut Service, option: &str) {
+fn start_with_changed_option(service: &mut Service, option: &str) {
     let update = UpdateGoal {
         from: service.model.target_id.clone(),
         to: TargetId(option.to_owned()),
         options: [option.to_owned()].into(),
     };
-    let started = StartedWith::Update(update);
+    let started = StartupOptionsChange::Update(update);
     operations::record_start(&mut service.model.state, started, "DC/OS", service.now);
 }
 
 #[test]
 fn an_update_through_dcos_is_one_operation_with_its_author_and_options() {
     let mut service = Service::healthy(3);
-    let id = announce(&mut service, "etcd.quota", "alice");
-    service.pass(3, |_, _| {});
+    let id = announce_update(&mut service, "etcd.quota", "alice");
+    service.run_for(3, |_, _| {});
     assert_eq!(result(&service, id), None);
-    start_with(&mut service, "etcd.quota");
-    service.pass(3, |_, _| {});
+    start_with_changed_option(&mut service, "etcd.quota");
+    service.run_for(3, |_, _| {});
 
     let [operation] = service.model.state.operations().all() else {
         panic!("{:?}", service.model.state.operations());
@@ -262,8 +266,8 @@ fn an_update_through_dcos_is_one_operation_with_its_author_and_options() {
 #[test]
 fn an_announcement_lends_its_author_to_no_other_update_and_expires() {
     let mut service = Service::healthy(3);
-    let id = announce(&mut service, "etcd.quota", "alice");
-    start_with(&mut service, "node.cpus");
+    let id = announce_update(&mut service, "etcd.quota", "alice");
+    start_with_changed_option(&mut service, "node.cpus");
     assert_eq!(
         service
             .model
@@ -275,11 +279,12 @@ fn an_announcement_lends_its_author_to_no_other_update_and_expires() {
             .author,
         "DC/OS"
     );
-    service.pass(302, |_, _| {});
+    service.run_for(302, |_, _| {});
     assert_ended(&service, id, "DC/OS has not restarted the scheduler");
 
-    let id = announce(&mut service, "etcd.quota", "alice");
-    let refused = StartedWith::Refusals(vec!["etcd.quota is too small".to_owned()]);
+    let id = announce_update(&mut service, "etcd.quota", "alice");
+    let refused =
+        StartupOptionsChange::Refusals(vec!["etcd.quota is too small".to_owned()]);
     operations::record_start(&mut service.model.state, refused, "DC/OS", service.now);
     assert_ended(&service, id, "refused the options: etcd.quota is too small");
 }
@@ -299,7 +304,7 @@ fn an_approval_or_a_wait_is_superseded_with_its_target() {
             send(&mut service, Command::AwaitTarget, "carol");
             assert_eq!(result(&service, id), None, "{command}");
             if is_on_dcos {
-                start_with(&mut service, "etcd.quota");
+                start_with_changed_option(&mut service, "etcd.quota");
             } else {
                 let later = change_target(&service, "b", &["etcd.quota"]);
                 send(&mut service, later, "bob");
@@ -324,13 +329,13 @@ fn the_operation_of_a_gone_host_waits_only_for_its_own_pods() {
     // The operation succeeds once its pod's new member serves, even on another host with the same
     // name.
     let mut service = Service::healthy(5);
-    service.pass(40, only(stuck, refused));
+    service.run_for(40, only_on(stuck, refuse_connections));
     let host = service.slot(ONE).placement().unwrap().hostname.clone();
     let gone = |pod| Goal::GoneHost(host.clone(), vec![pod], Vec::new());
     let [moved, waiting] = [ONE, stuck].map(|pod| {
         operations::add(&mut service.model, String::new(), "alice", gone(pod))
     });
-    service.pass(3, only(stuck, refused));
+    service.run_for(3, only_on(stuck, refuse_connections));
     assert_ended(&service, moved, "Succeeded");
     assert_eq!(result(&service, waiting), None);
 }
@@ -365,8 +370,8 @@ fn a_defragmentation_whose_member_has_left_has_not_succeeded() {
         },
         "alice",
     );
-    service.demote(ONE);
-    service.pass(3, |_, _| {});
+    service.demote_to_learner(ONE);
+    service.run_for(3, |_, _| {});
     assert_ended(&service, id, "were not defragmented");
 }
 
@@ -376,7 +381,11 @@ fn a_healthy_member_that_is_being_replaced_is_not_restarted() {
     let validate = |service: &Service| {
         Command::RestartPod { pod: ONE }.validate(&service.model, String::new())
     };
-    send(&mut service, Command::replace(ONE, NewPlace::Any), "alice");
+    send(
+        &mut service,
+        Command::replace(ONE, ReplaceLocation::Any),
+        "alice",
+    );
     let refusal = validate(&service).unwrap_err().to_string();
     assert!(
         refusal.contains("its member is being replaced"),
@@ -387,7 +396,7 @@ fn a_healthy_member_that_is_being_replaced_is_not_restarted() {
     // An in-place replacement removes the old member first anyway, so a restart is allowed.
     send(
         &mut service,
-        Command::replace(ONE, NewPlace::InPlace),
+        Command::replace(ONE, ReplaceLocation::InPlace),
         "alice",
     );
     assert!(validate(&service).is_ok());
@@ -402,7 +411,7 @@ fn a_resumed_plan_and_a_stopped_restore_have_operations_of_their_own() {
         plan_command(PlanVerb::Stop, PlanName::Restore),
         "bob",
     );
-    service.pass(2, |_, _| {});
+    service.run_for(2, |_, _| {});
     assert_ended(&service, rollback, "Succeeded");
 
     send(
@@ -420,7 +429,7 @@ fn a_resumed_plan_and_a_stopped_restore_have_operations_of_their_own() {
         plan_command(PlanVerb::Continue, PlanName::RollingRestart),
         "alice",
     );
-    service.pass(2, |_, _| {});
+    service.run_for(2, |_, _| {});
     assert_eq!(result(&service, resumed), None);
 }
 
@@ -432,14 +441,14 @@ fn a_stopped_plan_is_waited_for_until_its_member_is_back() {
         plan_command(PlanVerb::Start, PlanName::RollingRestart),
         "alice",
     );
-    service.pass(15, |_, _| {});
-    assert_ne!(service.count("kill"), 0);
+    service.run_for(15, |_, _| {});
+    assert_ne!(service.effect_count("kill"), 0);
     let stop = send(
         &mut service,
         plan_command(PlanVerb::Stop, PlanName::RollingRestart),
         "bob",
     );
-    service.pass(2, |_, _| {});
+    service.run_for(2, |_, _| {});
     assert_eq!(result(&service, stop), None);
 }
 
@@ -449,12 +458,12 @@ fn a_restart_is_superseded_if_its_member_is_replaced_instead() {
     let restart = send(&mut service, Command::RestartPod { pod: ONE }, "alice");
     send(
         &mut service,
-        Command::replace(ONE, NewPlace::InPlace),
+        Command::replace(ONE, ReplaceLocation::InPlace),
         "bob",
     );
     let member = service.slot(ONE).membership().member_id().unwrap();
     *service.slot(ONE).edit_membership() = Membership::lost(member, "replaced");
-    service.pass(3, |_, _| {});
+    service.run_for(3, |_, _| {});
     assert_ended(&service, restart, "etcd-1 gets a new member instead");
 }
 
@@ -496,17 +505,25 @@ fn a_preview_names_the_operation_whose_plan_is_held_up_or_skipped() {
 #[test]
 fn a_refusal_and_a_wait_name_the_operation_that_is_in_the_way() {
     let mut service = Service::healthy(3);
-    let first = send(&mut service, Command::replace(ONE, NewPlace::Any), "alice");
+    let first = send(
+        &mut service,
+        Command::replace(ONE, ReplaceLocation::Any),
+        "alice",
+    );
     let expected_suffix =
         format!("In the way: operation {first} (replace etcd-1, by alice)");
-    let again =
-        Command::replace(ONE, NewPlace::Any).validate(&service.model, "bob".to_owned());
+    let again = Command::replace(ONE, ReplaceLocation::Any)
+        .validate(&service.model, "bob".to_owned());
     let refusal = again.unwrap_err().to_string();
     assert!(refusal.ends_with(&expected_suffix), "{refusal}");
 
     let two = SlotName::of(2);
-    service.pass(1, |_, _| {});
-    send(&mut service, Command::replace(two, NewPlace::Any), "bob");
+    service.run_for(1, |_, _| {});
+    send(
+        &mut service,
+        Command::replace(two, ReplaceLocation::Any),
+        "bob",
+    );
     let facts = SchedulerFacts {
         waiting: [(two, WaitingReason::OneAtATime { busy: ONE })].into(),
         ..SchedulerFacts::default()

@@ -7,12 +7,12 @@ use etcd_planner::commands::validation::Command;
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observed::{TaskEnd, VolumeSeen};
 
-use super::ticking::{ONE, Service, Sources, only, refused};
+use super::ticking::{ONE, Service, Sources, only_on, refuse_connections};
 use super::*;
 
-fn is_off(_: SlotName, sources: &mut Sources) {
-    refused(sources);
-    sources.executor = None;
+fn host_is_off(_: SlotName, sources: &mut Sources) {
+    refuse_connections(sources);
+    sources.executor_diagnostics = None;
 }
 
 fn set_all_tasks(service: &mut Service, verdict: TaskVerdict) {
@@ -37,7 +37,7 @@ fn a_new_scheduler_does_not_call_the_members_down() {
     let waiting = BTreeMap::new();
     let conditions = conditions_with(&model, &waiting, None);
     assert_eq!(
-        Verdict::of(&conditions),
+        Verdict::from_conditions(&conditions),
         Verdict::Changing,
         "{conditions:?}"
     );
@@ -50,7 +50,7 @@ fn a_member_that_does_not_answer_quotes_the_probe() {
         (sources.answer, sources.client_check) = (Some(Err("HTTP 503")), None);
         sources.serves_executor = Some(true);
     };
-    service.pass(40, only(ONE, proxy));
+    service.run_for(40, only_on(ONE, proxy));
     service.assert_next_step(Code::Degraded, "HTTP 503");
 }
 
@@ -59,7 +59,7 @@ fn a_master_without_registered_agents_proves_no_lack_of_agents() {
     let mut service = Service::healthy(3);
     let mut warns_with = |agents: u16| {
         service.apply(Event::Agents((0..agents).map(lost_hosts::facts).collect()));
-        service.pass(1, |_, _| {});
+        service.run_for(1, |_, _| {});
         let mut conditions = service.conditions.iter();
         conditions.any(|condition| condition.code == Code::NoSpareAgent)
     };
@@ -76,7 +76,7 @@ fn no_host_is_to_be_given_up_while_recovery_is_paused() {
         let command = Command::TellPlan { verb, part };
         let (event, _) = command.validate(&service.model, "alice".into()).unwrap();
         service.apply(event);
-        service.pass(40, is_off);
+        service.run_for(40, host_is_off);
         let mut conditions = service.conditions.iter();
         conditions.any(|condition| condition.to_string().contains("agent gone"))
     };
@@ -89,7 +89,7 @@ fn hosts_that_return_with_empty_disks_get_one_explanation() {
     let mut service = Service::healthy(3);
     set_all_tasks(&mut service, TaskVerdict::Over(TaskEnd::Gone));
     let since = service.now;
-    service.pass(35, is_off);
+    service.run_for(35, host_is_off);
     for volume in service.model.observed.volumes_seen.values_mut() {
         *volume = VolumeSeen {
             present: false,
@@ -98,7 +98,7 @@ fn hosts_that_return_with_empty_disks_get_one_explanation() {
             newest: service.now,
         };
     }
-    service.pass(1, is_off);
+    service.run_for(1, host_is_off);
     assert!(service.faults().contains(&Code::DataMissing));
 
     let step = most_urgent(&service.conditions).unwrap().to_string();
@@ -119,11 +119,11 @@ fn one_empty_disk_is_no_reason_for_a_restore() {
     let (pod, since) = (SlotName::of(1), service.now);
     let one_host_off = |other, sources: &mut Sources| {
         if other == pod {
-            is_off(other, sources);
+            host_is_off(other, sources);
         }
     };
     fail(&mut service.model, 1);
-    service.pass(35, one_host_off);
+    service.run_for(35, one_host_off);
     let reservation = service
         .slot(pod)
         .placement()
@@ -141,7 +141,7 @@ fn one_empty_disk_is_no_reason_for_a_restore() {
         .observed
         .volumes_seen
         .insert(reservation, volume);
-    service.pass(1, one_host_off);
+    service.run_for(1, one_host_off);
     assert!(service.faults().contains(&Code::DataMissing));
     let status_text = format!("{:?}", service.conditions);
     assert!(

@@ -13,7 +13,7 @@ const TWO: SlotName = SlotName::of(2);
 
 /// Makes the master list `agents` agents, and runs two planner passes. The agents of the last
 /// `affected_pods` pods have a maintenance window that begins at `window_start`.
-fn schedule(
+fn schedule_maintenance(
     run: &mut Run,
     agents: u16,
     affected_pods: usize,
@@ -32,7 +32,7 @@ fn leaves_in_time(run: &Run) -> bool {
     etcd_planner::changes::planned_maintenance::leaves_in_time(&run.model, &facts(2).id)
 }
 
-fn paused(run: &Run) -> Vec<u16> {
+fn paused_pods(run: &Run) -> Vec<u16> {
     let pods = run.model.state.slots().iter();
     let paused = pods.filter(|(_, pod)| pod.paused().is_some());
     paused.map(|(index, _)| index.pod().0).collect()
@@ -42,17 +42,17 @@ fn paused(run: &Run) -> Vec<u16> {
 fn a_member_that_cannot_move_stops_for_the_window() {
     let mut run = Run::new(|_| {});
     let window_start = run.now.plus(std::time::Duration::from_secs(300));
-    schedule(&mut run, 3, 1, Some(window_start));
-    assert_eq!(paused(&run), [0; 0]);
+    schedule_maintenance(&mut run, 3, 1, Some(window_start));
+    assert_eq!(paused_pods(&run), [0; 0]);
     assert!(leaves_in_time(&run));
     run.wait(240);
     take_turn(&mut run);
-    assert_eq!(paused(&run), [2]);
+    assert_eq!(paused_pods(&run), [2]);
     // Mesos does not list an agent that is off.
     let agent_facts = (0..2).map(facts).collect();
     run.model.apply(Event::Agents(agent_facts), run.now);
     take_turn(&mut run);
-    assert_eq!(paused(&run), [2]);
+    assert_eq!(paused_pods(&run), [2]);
     // An operator resumes the paused member during the maintenance window.
     let mut resumed = Run {
         model: run.model.clone(),
@@ -60,19 +60,19 @@ fn a_member_that_cannot_move_stops_for_the_window() {
     };
     let resume = Command::ResumePod { pod: TWO }.by("alice");
     resumed.model.apply(resume, resumed.now);
-    schedule(&mut resumed, 3, 1, Some(window_start));
-    assert_eq!(paused(&resumed), [0; 0]);
+    schedule_maintenance(&mut resumed, 3, 1, Some(window_start));
+    assert_eq!(paused_pods(&resumed), [0; 0]);
     assert!(!leaves_in_time(&resumed));
-    schedule(&mut run, 3, 0, None);
-    assert_eq!(paused(&run), [0; 0]);
+    schedule_maintenance(&mut run, 3, 0, None);
+    assert_eq!(paused_pods(&run), [0; 0]);
 }
 
 #[test]
 fn the_quorum_stays_whatever_is_planned() {
     let mut run = Run::new(|_| {});
     let now = run.now;
-    schedule(&mut run, 3, 2, Some(now));
-    assert_eq!(paused(&run).len(), 1);
+    schedule_maintenance(&mut run, 3, 2, Some(now));
+    assert_eq!(paused_pods(&run).len(), 1);
 }
 
 /// Somebody has forgotten to remove an old maintenance window from the Mesos schedule.
@@ -81,16 +81,16 @@ fn an_old_window_stops_nobody() {
     let mut run = Run::new(|_| {});
     let window_start = run.now;
     run.wait(3600);
-    schedule(&mut run, 3, 1, Some(window_start));
+    schedule_maintenance(&mut run, 3, 1, Some(window_start));
     assert!(!leaves_in_time(&run));
-    assert_eq!(paused(&run), [0; 0]);
+    assert_eq!(paused_pods(&run), [0; 0]);
 }
 
 #[test]
 fn a_member_moves_before_the_window() {
     let mut run = Run::new(|_| {});
     let window_start = run.now.plus(std::time::Duration::from_secs(300));
-    schedule(&mut run, 4, 1, Some(window_start));
+    schedule_maintenance(&mut run, 4, 1, Some(window_start));
     let replace = run.model.state.slots()[TWO]
         .replacement()
         .request()
@@ -103,7 +103,7 @@ fn a_member_moves_before_the_window() {
         take_turn(&mut run);
         assert!(leaves_in_time(&run));
     }
-    assert_eq!(paused(&run), [2]);
+    assert_eq!(paused_pods(&run), [2]);
 }
 
 /// Mesos launches no tasks on a deactivated agent, so a stopped member could not start again.

@@ -13,7 +13,7 @@ use super::*;
 struct NewService {
     model: Model,
     now: Timestamp,
-    waiting: Option<Code>,
+    waiting_code: Option<Code>,
 }
 
 impl NewService {
@@ -32,13 +32,13 @@ impl NewService {
         NewService {
             model,
             now: NOW,
-            waiting: None,
+            waiting_code: None,
         }
     }
 
     /// Lets `seconds` pass and runs one planner pass. Returns whether the pass asks for a check of
     /// the backup, which is then answered with `result`.
-    fn pass(&mut self, seconds: u64, result: Result<(), &str>) -> bool {
+    fn run_pass_after(&mut self, seconds: u64, result: Result<(), &str>) -> bool {
         self.now = self.now.plus(Duration::from_secs(seconds));
         self.model.apply(Event::Tick, self.now);
         let turn = Turn {
@@ -51,7 +51,7 @@ impl NewService {
         };
         let decision = plan(&self.model, &turn);
         let reason = decision.service_waiting.as_ref();
-        self.waiting = reason.map(|reason| reason.condition_code());
+        self.waiting_code = reason.map(|reason| reason.condition_code());
         for (id, effect) in self.model.absorb(decision, self.now) {
             let Effect::PrepareRestore { backup, since, .. } = effect else {
                 continue;
@@ -73,7 +73,7 @@ impl NewService {
         false
     }
 
-    fn initial_members(&self) -> usize {
+    fn initial_member_count(&self) -> usize {
         let slots = self.model.state.slots().values();
         slots
             .filter(|slot| matches!(slot.membership(), Membership::InitialMember(_)))
@@ -97,21 +97,21 @@ fn backup_source() -> RestoreSource {
 #[test]
 fn no_member_starts_until_a_backup_has_passed_its_check() {
     let mut service = NewService::new();
-    assert!(service.pass(0, Err("there is no complete backup")));
-    assert!(!service.pass(1, Ok(())), "the check backs off");
-    assert_eq!(service.waiting, Some(Code::NoBackupToRestore));
-    assert_eq!(service.initial_members(), 0);
+    assert!(service.run_pass_after(0, Err("there is no complete backup")));
+    assert!(!service.run_pass_after(1, Ok(())), "the check backs off");
+    assert_eq!(service.waiting_code, Some(Code::NoBackupToRestore));
+    assert_eq!(service.initial_member_count(), 0);
 
-    assert!(service.pass(15, Ok(())));
-    assert!(!service.pass(1, Ok(())));
-    assert_eq!(service.initial_members(), 3);
+    assert!(service.run_pass_after(15, Ok(())));
+    assert!(!service.run_pass_after(1, Ok(())));
+    assert_eq!(service.initial_member_count(), 3);
     assert_eq!(service.source(), Some(&backup_source()));
 }
 
 #[test]
 fn an_operator_can_choose_a_backup_or_an_empty_cluster() {
     let mut service = NewService::new();
-    service.pass(0, Err("several clusters qualify"));
+    service.run_pass_after(0, Err("several clusters qualify"));
     assert_eq!(
         restore::validate_backup_restore(&service.model, &[]),
         Ok(())
@@ -119,6 +119,9 @@ fn an_operator_can_choose_a_backup_or_an_empty_cluster() {
 
     service.model.target.restore_from = None;
     assert!(restore::validate_backup_restore(&service.model, &[]).is_err());
-    assert!(!service.pass(16, Ok(())));
-    assert_eq!((service.initial_members(), service.source()), (3, None));
+    assert!(!service.run_pass_after(16, Ok(())));
+    assert_eq!(
+        (service.initial_member_count(), service.source()),
+        (3, None)
+    );
 }

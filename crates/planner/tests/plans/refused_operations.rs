@@ -34,7 +34,7 @@ fn attempts_slow_down_and_the_first_reason_is_shown() {
         let mut attempts = Vec::new();
         for second in 0..600 {
             run.wait(1);
-            offer(&mut run, &former, refuses_destroy);
+            offer_former_reservation(&mut run, &former, refuses_destroy);
             let decision = plan(&run.model, &turn_at(run.now));
             for (id, effect) in run.model.absorb(decision, run.now) {
                 let outcome = etcd_planner::Outcome::Done;
@@ -130,7 +130,7 @@ fn another_kind_of_operation_continues_the_backoff_and_the_fault() {
 
 /// Makes the agent of etcd-2 offer the reservation `former`, with its volume if `has_volume` is
 /// set.
-fn offer(run: &mut Run, former: &Placement, has_volume: bool) {
+fn offer_former_reservation(run: &mut Run, former: &Placement, has_volume: bool) {
     let swap = |run: &mut Run, placement| {
         let slot = run
             .model

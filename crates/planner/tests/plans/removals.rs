@@ -2,61 +2,67 @@
 
 use etcd_planner::Effect;
 use etcd_planner::model::command::Command;
-use etcd_planner::model::state::{NewPlace, ReplaceOptions, SlotFields};
+use etcd_planner::model::state::{ReplaceLocation, ReplaceOptions, SlotFields};
 
-use super::ticking::{ONE, Service, Sources, answer_of, refused};
+use super::ticking::{ONE, Service, Sources, answer_of, refuse_connections};
 use super::*;
 
 /// Returns a service with five healthy members whose target is `count` members.
-fn shrinking(count: u16) -> Service {
+fn shrinking_to(count: u16) -> Service {
     let mut service = Service::healthy(5);
-    service.pass(6, |_, _| {});
+    service.run_for(6, |_, _| {});
     service.model.target.members = count;
     service
 }
 
 /// Returns the probe results of a cluster whose member list is `listed`, and in which the members
 /// in `down` do not answer.
-fn cluster(listed: &[u16], down: &[u16]) -> impl Fn(SlotName, &mut Sources) {
+fn probe_results(listed: &[u16], down: &[u16]) -> impl Fn(SlotName, &mut Sources) {
     move |pod, sources| {
         answer_of(sources).members = listed.iter().copied().map(member_seen).collect();
         if down.contains(&pod.pod().0) {
-            refused(sources);
+            refuse_connections(sources);
         }
     }
 }
 
-fn first_removed(service: &Service) -> Option<u16> {
+fn first_removed_pod(service: &Service) -> Option<u16> {
     service.effects.iter().find_map(|effect| match effect {
         Effect::RemoveMember { pod, .. } => Some(pod.pod().0),
         _ => None,
     })
 }
 
-const ALL: &[u16] = &[0, 1, 2, 3, 4];
+const ALL_PODS: &[u16] = &[0, 1, 2, 3, 4];
 
 #[test]
 fn a_serving_member_is_drained_for_three_seconds() {
-    let mut service = shrinking(3);
-    service.pass(3, cluster(ALL, &[]));
-    assert_eq!((service.count("drain"), first_removed(&service)), (1, None));
-    service.pass(1, cluster(ALL, &[]));
+    let mut service = shrinking_to(3);
+    service.run_for(3, probe_results(ALL_PODS, &[]));
     assert_eq!(
-        (service.count("drain"), first_removed(&service)),
+        (service.effect_count("drain"), first_removed_pod(&service)),
+        (1, None)
+    );
+    service.run_for(1, probe_results(ALL_PODS, &[]));
+    assert_eq!(
+        (service.effect_count("drain"), first_removed_pod(&service)),
         (1, Some(4))
     );
 }
 
 #[test]
 fn a_failure_during_the_drain_stops_the_removal() {
-    let mut service = shrinking(3);
-    service.pass(2, cluster(ALL, &[]));
-    service.pass(30, cluster(ALL, &[1, 2]));
-    assert_eq!((service.count("drain"), first_removed(&service)), (1, None));
-    // The executor has ended the first drain by now, so the removal needs a second drain.
-    service.pass(10, cluster(ALL, &[]));
+    let mut service = shrinking_to(3);
+    service.run_for(2, probe_results(ALL_PODS, &[]));
+    service.run_for(30, probe_results(ALL_PODS, &[1, 2]));
     assert_eq!(
-        (service.count("drain"), first_removed(&service)),
+        (service.effect_count("drain"), first_removed_pod(&service)),
+        (1, None)
+    );
+    // The executor has ended the first drain by now, so the removal needs a second drain.
+    service.run_for(10, probe_results(ALL_PODS, &[]));
+    assert_eq!(
+        (service.effect_count("drain"), first_removed_pod(&service)),
         (2, Some(4))
     );
 }
@@ -64,21 +70,21 @@ fn a_failure_during_the_drain_stops_the_removal() {
 #[test]
 fn a_surplus_member_leaves_first_only_if_it_stays_down() {
     for (seconds, first) in [(2, 4), (22, 3)] {
-        let mut service = shrinking(3);
-        service.pass(seconds, cluster(ALL, &[3]));
-        service.pass(10, cluster(ALL, &[]));
-        assert_eq!(first_removed(&service), Some(first));
+        let mut service = shrinking_to(3);
+        service.run_for(seconds, probe_results(ALL_PODS, &[3]));
+        service.run_for(10, probe_results(ALL_PODS, &[]));
+        assert_eq!(first_removed_pod(&service), Some(first));
     }
 }
 
 #[test]
 fn a_lost_member_is_removed_only_by_a_majority() {
     for (down, removed) in [(&[1, 2][..], Some(1)), (&[1, 2, 3], None)] {
-        let mut service = shrinking(5);
+        let mut service = shrinking_to(5);
         *service.slot(ONE).edit_membership() = Membership::lost(member_id(1), "gone");
-        service.pass(2, cluster(ALL, down));
+        service.run_for(2, probe_results(ALL_PODS, down));
         assert_eq!(
-            (service.count("drain"), first_removed(&service)),
+            (service.effect_count("drain"), first_removed_pod(&service)),
             (0, removed)
         );
     }
@@ -91,12 +97,12 @@ fn a_shrink_keeps_as_many_voters_as_are_wanted() {
         (&[0, 2, 3], None),
         (&[0, 1, 2, 3], Some(3)),
     ] {
-        let mut service = shrinking(3);
-        for pod in ALL.iter().filter(|pod| !listed.contains(pod)) {
+        let mut service = shrinking_to(3);
+        for pod in ALL_PODS.iter().filter(|pod| !listed.contains(pod)) {
             service.model.state.edit_slots().remove(SlotName::of(*pod));
         }
-        service.pass(10, cluster(listed, &[]));
-        assert_eq!(first_removed(&service), removed, "{listed:?}");
+        service.run_for(10, probe_results(listed, &[]));
+        assert_eq!(first_removed_pod(&service), removed, "{listed:?}");
         let mut causes = service.conditions.iter().map(|condition| &condition.cause);
         assert_eq!(
             causes.any(|cause| cause.contains("etcd-1 has to vote first")),
@@ -107,12 +113,12 @@ fn a_shrink_keeps_as_many_voters_as_are_wanted() {
 
 #[test]
 fn the_last_voter_stays() {
-    let mut service = shrinking(1);
+    let mut service = shrinking_to(1);
     for pod in [0, 2, 3, 4] {
         service.model.state.edit_slots().remove(SlotName::of(pod));
     }
-    service.pass(20, cluster(&[1], &[]));
-    assert_eq!(first_removed(&service), None);
+    service.run_for(20, probe_results(&[1], &[]));
+    assert_eq!(first_removed_pod(&service), None);
     assert!(
         service
             .conditions
@@ -123,15 +129,15 @@ fn the_last_voter_stays() {
 
 #[test]
 fn a_cancelled_replacement_is_not_complete_while_its_member_stops() {
-    let mut service = shrinking(5);
+    let mut service = shrinking_to(5);
     let how = ReplaceOptions {
-        place: NewPlace::InPlace,
+        place: ReplaceLocation::InPlace,
         force: false,
     };
     service.apply(Command::ReplacePod { pod: ONE, how }.by("alice"));
-    service.pass(1, |_, _| {});
+    service.run_for(1, |_, _| {});
     service.apply(Command::CancelReplace { pod: ONE }.by("alice"));
-    assert_eq!(service.count("kill"), 1);
+    assert_eq!(service.effect_count("kill"), 1);
     let recovery = plans(&service.model, &BTreeMap::new())
         .into_iter()
         .find(|plan| plan.name == "recovery");
@@ -140,13 +146,13 @@ fn a_cancelled_replacement_is_not_complete_while_its_member_stops() {
 
 #[test]
 fn a_surplus_member_that_is_down_leaves_before_another_joins() {
-    let mut service = shrinking(3);
+    let mut service = shrinking_to(3);
     let absent = SlotFields {
         placement: pod(1).placement().cloned(),
         ..SlotFields::default()
     }
     .into_slot();
     service.model.state.edit_slots().insert(ONE.pod(), absent);
-    service.pass(20, cluster(&[0, 2, 3, 4], &[4]));
-    assert_eq!(first_removed(&service), Some(4));
+    service.run_for(20, probe_results(&[0, 2, 3, 4], &[4]));
+    assert_eq!(first_removed_pod(&service), Some(4));
 }

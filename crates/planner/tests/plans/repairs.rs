@@ -6,10 +6,12 @@ use etcd_conditions::{Code, Condition, Verdict};
 use etcd_planner::Effect;
 use etcd_planner::commands::validation::Command;
 use etcd_planner::health::member_status;
-use etcd_planner::model::member_status::{Gap, MemberStatus, PlannedWork, Symptom};
+use etcd_planner::model::member_status::{
+    MemberStatus, ObservationGap, PlannedWork, Symptom,
+};
 use etcd_planner::model::offer::AgentFacts;
 use etcd_planner::model::state::{
-    MaintenanceRequest, NewPlace, ReplaceOptions, StopCause, VolumeFault,
+    MaintenanceRequest, ReplaceLocation, ReplaceOptions, StopCause, VolumeFault,
 };
 
 use super::ticking::*;
@@ -20,12 +22,12 @@ use super::*;
 type StatusSetup = (fn(&mut Service), fn(&mut Sources), u64);
 
 fn hangs(sources: &mut Sources) {
-    refused(sources);
+    refuse_connections(sources);
     sources.serves_executor = Some(false);
 }
 
 fn is_cut_off(sources: &mut Sources) {
-    refused(sources);
+    refuse_connections(sources);
     sources.serves_executor = Some(true);
 }
 
@@ -40,8 +42,9 @@ fn statuses() -> Vec<(MemberStatus, StatusSetup)> {
         since: NOW,
     };
     let unobserved = |gap| MemberStatus::Unobserved { gap, since: NOW };
-    let after_change =
-        |change: fn(&mut Service), seconds| -> StatusSetup { (change, refused, seconds) };
+    let after_change = |change: fn(&mut Service), seconds| -> StatusSetup {
+        (change, refuse_connections, seconds)
+    };
     let with_reports = |sources: fn(&mut Sources), seconds| -> StatusSetup {
         (|_| {}, sources, seconds)
     };
@@ -61,7 +64,7 @@ fn statuses() -> Vec<(MemberStatus, StatusSetup)> {
         ),
         (
             planned(PlannedWork::Join),
-            after_change(|service| service.demote(ONE), 1),
+            after_change(|service| service.demote_to_learner(ONE), 1),
         ),
         (
             planned(PlannedWork::Start),
@@ -73,12 +76,12 @@ fn statuses() -> Vec<(MemberStatus, StatusSetup)> {
             after_change(
                 |service| {
                     let how = ReplaceOptions {
-                        place: NewPlace::InPlace,
+                        place: ReplaceLocation::InPlace,
                         force: false,
                     };
-                    service.pass(6, |_, _| {});
+                    service.run_for(6, |_, _| {});
                     service.apply(Command::ReplacePod { pod: ONE, how }.by("alice"));
-                    service.pass(1, |_, _| {});
+                    service.run_for(1, |_, _| {});
                 },
                 1,
             ),
@@ -94,7 +97,7 @@ fn statuses() -> Vec<(MemberStatus, StatusSetup)> {
             planned(PlannedWork::Defragmentation),
             after_change(
                 |service| {
-                    service.apply(maintenance(Some(ONE), None));
+                    service.apply(maintenance_request(Some(ONE), None));
                     let round = service
                         .model
                         .state
@@ -135,7 +138,7 @@ fn statuses() -> Vec<(MemberStatus, StatusSetup)> {
         ),
         (
             failing(Symptom::Crashed),
-            after_change(|service| service.report(ONE, crashed(1)), 1),
+            after_change(|service| service.report_phase(ONE, crashed_phase(1)), 1),
         ),
         (
             failing(Symptom::DoesNotStart),
@@ -147,7 +150,7 @@ fn statuses() -> Vec<(MemberStatus, StatusSetup)> {
         ),
         (
             failing(Symptom::ReceivesNoData),
-            after_change(|service| service.demote(ONE), 30),
+            after_change(|service| service.demote_to_learner(ONE), 30),
         ),
         (failing(Symptom::NoAnswer), with_reports(hangs, 11)),
         (failing(Symptom::NoLeader), with_reports(no_leader, 11)),
@@ -185,28 +188,37 @@ fn statuses() -> Vec<(MemberStatus, StatusSetup)> {
             failing(Symptom::Recovering(PlannedWork::Start)),
             after_change(
                 |service| {
-                    service.pass(11, only(ONE, refused));
+                    service.run_for(11, only_on(ONE, refuse_connections));
                     service.relaunch(ONE);
                 },
                 1,
             ),
         ),
         (
-            unobserved(Gap::NotProbedYet),
+            unobserved(ObservationGap::NotProbedYet),
             (|_| {}, |sources| sources.answer = None, 0),
         ),
-        (unobserved(Gap::MissedProbe), with_reports(refused, 1)),
-        (unobserved(Gap::Election), with_reports(no_leader, 1)),
-        (unobserved(Gap::NoAnswer), with_reports(is_cut_off, 11)),
         (
-            unobserved(Gap::NoAnswer),
+            unobserved(ObservationGap::MissedProbe),
+            with_reports(refuse_connections, 1),
+        ),
+        (
+            unobserved(ObservationGap::Election),
+            with_reports(no_leader, 1),
+        ),
+        (
+            unobserved(ObservationGap::NoAnswer),
+            with_reports(is_cut_off, 11),
+        ),
+        (
+            unobserved(ObservationGap::NoAnswer),
             after_change(
                 |service| service.model.update_seen(ONE, |seen| seen.task = None),
                 11,
             ),
         ),
         (
-            unobserved(Gap::AgentUnreachable),
+            unobserved(ObservationGap::AgentUnreachable),
             after_change(
                 |service| {
                     service.model.update_seen(ONE, |seen| {
@@ -219,7 +231,7 @@ fn statuses() -> Vec<(MemberStatus, StatusSetup)> {
     ]
 }
 
-fn service_in(
+fn service_with_member_status(
     expected: MemberStatus,
     (change, sources, seconds): StatusSetup,
     agents: u16,
@@ -228,7 +240,7 @@ fn service_in(
     service.apply(Event::Agents((0..agents).map(agent).collect()));
     change(&mut service);
     service.model.update_seen(ONE, |seen| seen.set_probe(None));
-    service.pass(seconds, only(ONE, sources));
+    service.run_for(seconds, only_on(ONE, sources));
     let mut status = member_status::of(&service.model, ONE);
     if let MemberStatus::Failing { since, .. } | MemberStatus::Unobserved { since, .. } =
         &mut status
@@ -255,7 +267,7 @@ fn agent(number: u16) -> AgentFacts {
     }
 }
 
-fn maintenance(pod: Option<SlotName>, keep_revisions: Option<u64>) -> Event {
+fn maintenance_request(pod: Option<SlotName>, keep_revisions: Option<u64>) -> Event {
     Event::from(MaintenanceRequest {
         pod,
         keep_revisions,
@@ -280,7 +292,7 @@ fn outcome(
     has_quorum: bool,
     agents: u16,
 ) -> String {
-    let mut service = service_in(status, setup, agents);
+    let mut service = service_with_member_status(status, setup, agents);
     let fault = |pod: SlotName, sources: &mut Sources| match pod.pod().0 {
         1 => setup.1(sources),
         2 if !has_quorum => hangs(sources),
@@ -288,7 +300,7 @@ fn outcome(
         _ => {}
     };
     if !has_quorum {
-        service.pass(10, fault);
+        service.run_for(10, fault);
     }
     let expected_effect = if matches!(command, Command::RestartPod { .. }) {
         "kill"
@@ -307,8 +319,8 @@ fn outcome(
     }
     service.effects.clear();
     for _ in 0..200 {
-        service.pass(1, fault);
-        if service.count(expected_effect) > 0 {
+        service.run_for(1, fault);
+        if service.effect_count(expected_effect) > 0 {
             return "proceeds".into();
         }
     }
@@ -352,8 +364,8 @@ fn each_command_proceeds_or_has_a_remedy_in_each_status() {
 fn a_forced_restart_relies_on_executors_for_one_member_at_a_time() {
     let mut service = Service::healthy(3);
     service.model.observed.membership_asked = Some(service.now);
-    service.pass(10, |_, _| {});
-    service.pass(11, |_, sources| is_cut_off(sources));
+    service.run_for(10, |_, _| {});
+    service.run_for(11, |_, sources| is_cut_off(sources));
     let refusal =
         run_command(&mut service, Command::RestartPod { pod: ONE }).unwrap_err();
     assert!(
@@ -368,13 +380,13 @@ fn a_forced_restart_relies_on_executors_for_one_member_at_a_time() {
     let is_stopped = |service: &mut Service, pod| {
         service.slot(pod).launch().unwrap().stop_asked.is_some()
     };
-    service.pass(10, |_, sources| is_cut_off(sources));
+    service.run_for(10, |_, sources| is_cut_off(sources));
     assert!(is_stopped(&mut service, ONE) && !is_stopped(&mut service, two));
 
     service.slot(ONE).edit_launch().as_mut().unwrap().stop_asked = None;
     *service.slot(ONE).edit_restart() = None;
     service.relaunch(ONE);
-    service.pass(30, |pod, sources| {
+    service.run_for(30, |pod, sources| {
         if pod == ONE {
             hangs(sources)
         } else {
@@ -382,14 +394,14 @@ fn a_forced_restart_relies_on_executors_for_one_member_at_a_time() {
         }
     });
     assert!(!is_stopped(&mut service, two));
-    service.pass(10, |_, sources| is_cut_off(sources));
+    service.run_for(10, |_, sources| is_cut_off(sources));
     assert!(is_stopped(&mut service, two));
 }
 
 #[test]
 fn no_force_stops_a_member_that_could_not_start_again() {
     let mut service = Service::healthy(3);
-    service.pass(11, |_, sources| is_cut_off(sources));
+    service.run_for(11, |_, sources| is_cut_off(sources));
     let agents = (0..3).map(|number| AgentFacts {
         is_deactivated: number == 1,
         ..agent(number)
@@ -404,7 +416,7 @@ fn no_force_stops_a_member_that_could_not_start_again() {
 fn a_task_that_does_not_stop_holds_up_no_other_restart() {
     let mut service = Service::healthy(5);
     service.apply(Command::RestartPod { pod: ONE }.by("alice"));
-    service.pass(70, only(ONE, hangs));
+    service.run_for(70, only_on(ONE, hangs));
     run_command(
         &mut service,
         Command::RestartPod {
@@ -412,7 +424,7 @@ fn a_task_that_does_not_stop_holds_up_no_other_restart() {
         },
     )
     .unwrap();
-    service.pass(10, only(ONE, hangs));
+    service.run_for(10, only_on(ONE, hangs));
     assert!(
         service
             .slot(SlotName::of(2))
@@ -427,8 +439,8 @@ fn a_task_that_does_not_stop_holds_up_no_other_restart() {
 fn a_crashing_member_is_not_stopped_for_a_removal_that_has_no_quorum() {
     let mut service = Service::healthy(3);
     let how = etcd_planner::model::state::ReplaceOptions::default();
-    service.report(ONE, crashed(2));
-    service.pass(11, |_, sources| refused(sources));
+    service.report_phase(ONE, crashed_phase(2));
+    service.run_for(11, |_, sources| refuse_connections(sources));
     service.apply(Command::ReplacePod { pod: ONE, how }.by("alice"));
     let is_killed = |service: &Service| {
         service
@@ -436,33 +448,33 @@ fn a_crashing_member_is_not_stopped_for_a_removal_that_has_no_quorum() {
             .iter()
             .any(|effect| matches!(effect, Effect::Kill { .. }))
     };
-    service.pass(5, |_, sources| refused(sources));
+    service.run_for(5, |_, sources| refuse_connections(sources));
     assert!(!is_killed(&service));
-    service.pass(5, only(ONE, refused));
+    service.run_for(5, only_on(ONE, refuse_connections));
     assert!(is_killed(&service));
 }
 
 #[test]
 fn a_failing_member_that_does_not_stop_is_removed() {
     for (location, was_restarted, moves) in [
-        (NewPlace::Elsewhere, false, true),
-        (NewPlace::Elsewhere, true, true),
-        (NewPlace::InPlace, false, false),
+        (ReplaceLocation::Elsewhere, false, true),
+        (ReplaceLocation::Elsewhere, true, true),
+        (ReplaceLocation::InPlace, false, false),
     ] {
         let mut service = Service::healthy(3);
-        let hangs = || only(ONE, |sources| answer_of(sources).linearizable = false);
-        service.pass(11, hangs());
+        let hangs = || only_on(ONE, |sources| answer_of(sources).linearizable = false);
+        service.run_for(11, hangs());
         if was_restarted {
             service.apply(Command::RestartPod { pod: ONE }.by("alice"));
-            service.pass(2, hangs());
+            service.run_for(2, hangs());
         }
         let how = ReplaceOptions {
             place: location,
             ..ReplaceOptions::default()
         };
         service.apply(Command::ReplacePod { pod: ONE, how }.by("alice"));
-        service.pass(15, hangs());
-        assert!(service.count("remove-member") > 0, "{location:?}");
+        service.run_for(15, hangs());
+        assert!(service.effect_count("remove-member") > 0, "{location:?}");
         let kept = service
             .model
             .state
@@ -474,15 +486,15 @@ fn a_failing_member_that_does_not_stop_is_removed() {
         // In an in-place replacement, the new member is only added once the old task has ended.
         let is_removed = |pod, sources: &mut Sources| {
             answer_of(sources).members.remove(1);
-            only(ONE, refused)(pod, sources);
+            only_on(ONE, refuse_connections)(pod, sources);
         };
-        service.pass(60, is_removed);
-        assert_eq!(service.count("add-learner"), 0);
+        service.run_for(60, is_removed);
+        assert_eq!(service.effect_count("add-learner"), 0);
         if !moves {
             service.assert_next_step(Code::Degraded, "end the processes of etcd-1");
             fail(&mut service.model, 1);
-            service.pass(2, is_removed);
-            assert!(service.count("add-learner") > 0);
+            service.run_for(2, is_removed);
+            assert!(service.effect_count("add-learner") > 0);
         }
     }
 }
@@ -496,17 +508,20 @@ fn a_full_database_names_the_member_that_its_repair_waits_for() {
         answer.db_size_bytes = 3 << 30;
         answer.errors = vec![format!("memberID:{} alarm:NOSPACE ", member_id(0).0)];
         if pod == ONE {
-            refused(sources);
+            refuse_connections(sources);
         }
     };
-    service.pass(6, is_full_and_down);
-    service.apply(maintenance(None, Some(0)));
-    assert_eq!(service.pass(2, is_full_and_down), Verdict::Down);
+    service.run_for(6, is_full_and_down);
+    service.apply(maintenance_request(None, Some(0)));
+    assert_eq!(service.run_for(2, is_full_and_down), Verdict::Down);
     service
         .assert_next_step(Code::NoSpace, "cannot be freed while etcd-1 does not serve");
-    service.pass(30, is_full_and_down);
+    service.run_for(30, is_full_and_down);
     assert_eq!(
-        (service.count("compact"), service.count("defragment")),
+        (
+            service.effect_count("compact"),
+            service.effect_count("defragment")
+        ),
         (1, 0)
     );
 }
@@ -517,14 +532,14 @@ fn four_of_five_members_free_space_without_the_fifth() {
     service.model.target.keeps_history = true;
     for second in 0..80 {
         if second == 6 {
-            service.apply(maintenance(None, Some(0)));
+            service.apply(maintenance_request(None, Some(0)));
         }
         let (is_freed, has_moved) = (
-            service.count("defragment") == 4,
-            service.count("move-leader") > 0,
+            service.effect_count("defragment") == 4,
+            service.effect_count("move-leader") > 0,
         );
-        let is_disarmed = service.count("disarm") > 0;
-        service.pass(1, |pod, sources| {
+        let is_disarmed = service.effect_count("disarm") > 0;
+        service.run_for(1, |pod, sources| {
             let answer = answer_of(sources);
             answer.db_size_bytes = if is_freed { 1 << 20 } else { 3 << 30 };
             answer.leader = Some(member_id(if has_moved { 4 } else { 0 }));
@@ -533,11 +548,11 @@ fn four_of_five_members_free_space_without_the_fifth() {
                     vec![format!("memberID:{} alarm:NOSPACE ", member_id(0).0)];
             }
             sources.serves_executor = Some(true);
-            only(ONE, hangs)(pod, sources);
+            only_on(ONE, hangs)(pod, sources);
         });
     }
     assert_eq!(
-        ["compact", "defragment", "disarm"].map(|name| service.count(name)),
+        ["compact", "defragment", "disarm"].map(|name| service.effect_count(name)),
         [1, 4, 1]
     );
     let is_outage = |condition: &Condition| condition.impact == Verdict::Down;
@@ -551,7 +566,7 @@ fn a_member_whose_kill_has_not_reached_its_agent_is_replaced_although_it_serves(
     service.model.update_seen(ONE, |seen| {
         seen.task.as_mut().unwrap().state = TaskState::Unreachable
     });
-    service.pass(6, |_, _| {});
+    service.run_for(6, |_, _| {});
     service.apply(
         Command::ReplacePod {
             pod: ONE,
@@ -559,8 +574,8 @@ fn a_member_whose_kill_has_not_reached_its_agent_is_replaced_although_it_serves(
         }
         .by("alice"),
     );
-    service.pass(5, |_, _| {});
-    assert!(service.count("remove-member") > 0);
+    service.run_for(5, |_, _| {});
+    assert!(service.effect_count("remove-member") > 0);
 }
 
 #[test]
@@ -572,7 +587,7 @@ fn a_start_that_hangs_is_a_fault_although_its_status_update_was_lost() {
         (task.state, task.report) = (TaskState::Starting, None);
     });
     // The executor may still be preparing the volume, so this is not yet a fault.
-    assert_eq!(service.pass(30, only(ONE, hangs)), Verdict::Changing);
+    assert_eq!(service.run_for(30, only_on(ONE, hangs)), Verdict::Changing);
     service.model.update_seen(ONE, |seen| {
         let signs = seen
             .disk_space_report
@@ -586,7 +601,10 @@ fn a_start_that_hangs_is_a_fault_although_its_status_update_was_lost() {
             limit: 1 << 20,
         });
     });
-    assert_eq!(service.pass(15, only(ONE, refused)), Verdict::Degraded);
+    assert_eq!(
+        service.run_for(15, only_on(ONE, refuse_connections)),
+        Verdict::Degraded
+    );
 }
 
 #[test]
@@ -605,6 +623,6 @@ fn a_broken_volume_on_an_unreachable_agent_does_not_hide_the_last_resort() {
             seen.task.as_mut().unwrap().state = TaskState::Unreachable
         });
     }
-    service.pass(30, |_, sources| refused(sources));
+    service.run_for(30, |_, sources| refuse_connections(sources));
     service.assert_next_step(Code::NoQuorum, "agent gone");
 }

@@ -27,26 +27,26 @@ const MB: u64 = 1 << 20;
 
 /// Returns a restored service in which etcd-1 has the newest copy of the replaced data, and has
 /// just uploaded it as the safety backup.
-fn saved() -> Run {
+fn with_safety_backup() -> Run {
     let mut run = Run::restored();
     for (pod, index) in [(0, 19), (1, 20), (2, 19)] {
-        run.reports_set_aside_data(pod, (2, index));
+        run.report_set_aside_data(pod, (2, index));
     }
     assert_eq!(run.uploading_pod(), Some(1));
-    run.upload_ends(Ok(()));
+    run.end_upload(Ok(()));
     run
 }
 
 /// Sets the catalog's state of every safety backup to `check`, without a successful listing of the
 /// backup store.
-fn check_backups(run: &mut Run, check: &BackupCheck) {
+fn set_backup_checks(run: &mut Run, check: &BackupCheck) {
     let ids = run.model.state.backups_of_copies();
     let checks = ids.map(|id| (id.clone(), check.clone())).collect();
     run.model
         .observe_at(Observation::VolumeBackups(checks), run.now);
 }
 
-fn codes(run: &Run) -> Vec<Code> {
+fn condition_codes(run: &Run) -> Vec<Code> {
     let waiting = BTreeMap::new();
     let all = conditions_with(&run.model, &waiting, None);
     all.iter().map(|condition| condition.code).collect()
@@ -54,59 +54,59 @@ fn codes(run: &Run) -> Vec<Code> {
 
 #[test]
 fn copies_go_only_while_a_proof_lasts() {
-    let mut run = saved();
+    let mut run = with_safety_backup();
     assert!(run.pods_asked_to_delete().is_empty());
-    run.lists_store(&DURABLE);
+    run.list_store(&DURABLE);
     assert_eq!(run.pods_asked_to_delete(), [0, 1, 2]);
 
     run.wait(56);
     assert!(run.pods_asked_to_delete().is_empty());
-    run.lists_store(&DURABLE);
+    run.list_store(&DURABLE);
     assert_eq!(run.pods_asked_to_delete(), [0, 1, 2]);
 }
 
 #[test]
 fn a_failed_listing_ends_the_proof_and_causes_no_second_backup() {
-    let mut run = saved();
-    run.lists_store(&DURABLE);
-    assert!(!codes(&run).contains(&Code::MemberNote));
-    check_backups(&mut run, &BackupCheck::Unconfirmed("no answer".to_owned()));
-    assert!(run.requests().is_empty());
-    assert!(codes(&run).contains(&Code::MemberNote));
+    let mut run = with_safety_backup();
+    run.list_store(&DURABLE);
+    assert!(!condition_codes(&run).contains(&Code::MemberNote));
+    set_backup_checks(&mut run, &BackupCheck::Unconfirmed("no answer".to_owned()));
+    assert!(run.volume_requests().is_empty());
+    assert!(condition_codes(&run).contains(&Code::MemberNote));
     let outlook = volumes::rows(&run.model)[0].outlook;
     assert!(
         outlook.contains("until the backup store can be listed"),
         "{outlook}"
     );
 
-    check_backups(&mut run, &DURABLE);
+    set_backup_checks(&mut run, &DURABLE);
     assert!(run.pods_asked_to_delete().is_empty());
 }
 
 #[test]
 fn a_copy_that_is_reported_after_a_listing_needs_another() {
     let mut run = Run::restored();
-    (0..2).for_each(|pod| run.reports_set_aside_data(pod, (2, 20)));
+    (0..2).for_each(|pod| run.report_set_aside_data(pod, (2, 20)));
     run.wait(60);
     assert!(run.uploading_pod().is_some());
-    run.upload_ends(Ok(()));
-    run.lists_store(&DURABLE);
-    run.reports_set_aside_data(2, (2, 19));
+    run.end_upload(Ok(()));
+    run.list_store(&DURABLE);
+    run.report_set_aside_data(2, (2, 19));
     assert_eq!(run.pods_asked_to_delete(), [0, 1]);
-    run.lists_store(&DURABLE);
+    run.list_store(&DURABLE);
     assert_eq!(run.pods_asked_to_delete(), [0, 1, 2]);
 }
 
 /// Returns a restored service whose safety backup is only in the scheduler's sandbox, so that
 /// etcd-1 keeps its copy of the replaced data as a spare.
 fn with_spare_copy() -> Run {
-    let mut run = saved();
-    run.lists_store(&PINNED_IN_SANDBOX);
+    let mut run = with_safety_backup();
+    run.list_store(&PINNED_IN_SANDBOX);
     assert_eq!(run.pods_asked_to_delete(), [0, 2]);
     for pod in [0, 2] {
-        run.reports(pod, |report| report.kept = Some(Vec::new()));
+        run.report_volume(pod, |report| report.kept = Some(Vec::new()));
     }
-    assert!(run.requests().is_empty());
+    assert!(run.volume_requests().is_empty());
     run
 }
 
@@ -136,7 +136,7 @@ fn the_spare_copy_is_listed_and_nothing_waits_for_it() {
         outlook.contains("only in the scheduler's sandbox"),
         "{outlook}"
     );
-    assert_eq!(codes(&run), codes(&Run::new(|_| {})));
+    assert_eq!(condition_codes(&run), condition_codes(&Run::new(|_| {})));
     assert!(!run.restore_plan().is_active());
     assert_eq!(run.model.needs_listing_after(), None);
 }
@@ -145,9 +145,9 @@ fn the_spare_copy_is_listed_and_nothing_waits_for_it() {
 fn the_spare_copy_goes_with_the_pin_or_for_a_durable_store() {
     for check in [UNPINNED_IN_SANDBOX, DURABLE] {
         let mut run = with_spare_copy();
-        check_backups(&mut run, &check);
+        set_backup_checks(&mut run, &check);
         assert!(run.pods_asked_to_delete().is_empty());
-        run.lists_store(&check);
+        run.list_store(&check);
         assert_eq!(run.pods_asked_to_delete(), [1], "{check:?}");
     }
 }
@@ -159,8 +159,8 @@ fn the_spare_copy_is_saved_again_unless_its_backup_was_deleted_on_purpose() {
         (BackupCheck::Deleted, true),
     ] {
         let mut run = with_spare_copy();
-        check_backups(&mut run, &check);
-        let request = run.requests().remove(&1).unwrap();
+        set_backup_checks(&mut run, &check);
+        let request = run.volume_requests().remove(&1).unwrap();
         assert_eq!(request.releases.len(), usize::from(is_deleted), "{check:?}");
         assert_eq!(request.export.is_some(), !is_deleted, "{check:?}");
     }
@@ -177,8 +177,8 @@ fn the_spare_copy_goes_when_its_member_needs_the_space() {
     ] {
         let mut run = with_spare_copy();
         report_disk(&mut run, free, data, set_aside);
-        run.lists_store(&PINNED_IN_SANDBOX);
-        let request = run.requests().remove(&1).unwrap_or_default();
+        run.list_store(&PINNED_IN_SANDBOX);
+        let request = run.volume_requests().remove(&1).unwrap_or_default();
         assert_eq!(
             (!request.releases.is_empty(), request.needs_space),
             (is_deleted_now, is_deleted_now),
@@ -216,11 +216,11 @@ fn the_spare_copy_goes_before_its_volume_shrinks() {
             "{size}"
         );
         if is_awaited {
-            run.lists_store(&PINNED_IN_SANDBOX);
-            let request = run.requests().remove(&1).unwrap();
+            run.list_store(&PINNED_IN_SANDBOX);
+            let request = run.volume_requests().remove(&1).unwrap();
             assert!(request.needs_space && request.releases.len() == 1);
             assert!(waits(&mut run));
-            run.reports(1, |report| report.kept = Some(Vec::new()));
+            run.report_volume(1, |report| report.kept = Some(Vec::new()));
             assert!(!waits(&mut run));
         }
     }
@@ -228,9 +228,9 @@ fn the_spare_copy_goes_before_its_volume_shrinks() {
 
 #[test]
 fn another_volume_keeps_the_spare_copy_if_the_best_has_no_space() {
-    let mut run = saved();
+    let mut run = with_safety_backup();
     report_disk(&mut run, 100, 1000, 1000);
-    run.lists_store(&PINNED_IN_SANDBOX);
+    run.list_store(&PINNED_IN_SANDBOX);
     assert_eq!(run.pods_asked_to_delete(), [0, 1]);
 }
 
@@ -261,20 +261,20 @@ fn next_restore(megabytes: u64) -> Run {
 #[test]
 fn the_next_restore_takes_the_space_of_the_spare_copy_only_if_it_needs_it() {
     let mut small = next_restore(10);
-    small.lists_store(&PINNED_IN_SANDBOX);
-    let request = small.requests().remove(&1).unwrap();
+    small.list_store(&PINNED_IN_SANDBOX);
+    let request = small.volume_requests().remove(&1).unwrap();
     assert!(request.stage.is_some() && request.releases.is_empty());
 
     let mut large = next_restore(1100);
-    let disk = disk_space::available(&large.model, SlotName::of(1)).unwrap();
+    let disk = disk_space::available_space(&large.model, SlotName::of(1)).unwrap();
     assert_eq!(disk.free_bytes, 2500 * MB);
-    large.lists_store(&PINNED_IN_SANDBOX);
-    let request = large.requests().remove(&1).unwrap();
+    large.list_store(&PINNED_IN_SANDBOX);
+    let request = large.volume_requests().remove(&1).unwrap();
     assert!(
         request.stage.is_none() && request.needs_space && request.releases.len() == 1
     );
-    large.reports(1, |report| report.kept = Some(Vec::new()));
-    large.stages();
+    large.report_volume(1, |report| report.kept = Some(Vec::new()));
+    large.finish_staging();
     let phase = large.decide_and_absorb().state.cluster().phase();
     assert_eq!(phase, etcd_planner::model::state::MembersPhase::Stopping);
 }
@@ -284,7 +284,7 @@ fn a_restore_does_not_wait_for_a_deletion_that_does_not_come() {
     let mut run = next_restore(1100);
     drop(run.decide_and_absorb());
     run.wait(70);
-    let outcome = run.outcome();
+    let outcome = run.restore_outcome();
     assert!(
         outcome.contains("has space for a backup of 1000 MB"),
         "{outcome}"
@@ -303,9 +303,9 @@ fn with_earlier_voter() -> Run {
     let left =
         Volume::left_by(etcd_launch::PodIndex(1), placement, NOW, "").used_by(member);
     run.model.state.edit_left_volumes().push(left);
-    (0..3).for_each(|pod| run.reports_set_aside_data(pod, (2, 20)));
+    (0..3).for_each(|pod| run.report_set_aside_data(pod, (2, 20)));
     assert!(run.uploading_pod().is_some());
-    run.upload_ends(Ok(()));
+    run.end_upload(Ok(()));
     run.wait(10);
     drop(run.decide_and_absorb());
     run
@@ -316,15 +316,17 @@ fn the_volume_of_an_earlier_voter_goes_if_the_safety_backup_was_deleted_on_purpo
     let lost = BackupCheck::Lost("it is missing".to_owned());
     for (check, is_deleted_now) in [(BackupCheck::Deleted, true), (lost.clone(), false)] {
         let mut run = with_earlier_voter();
-        run.lists_store(&DURABLE);
-        (0..3).for_each(|pod| run.reports(pod, |report| report.kept = Some(Vec::new())));
+        run.list_store(&DURABLE);
+        (0..3).for_each(|pod| {
+            run.report_volume(pod, |report| report.kept = Some(Vec::new()))
+        });
         drop(run.decide_and_absorb());
-        check_backups(&mut run, &check);
+        set_backup_checks(&mut run, &check);
         drop(run.decide_and_absorb());
 
         // After a restart, the scheduler no longer knows why the backup is gone.
         run.restart();
-        check_backups(&mut run, &lost);
+        set_backup_checks(&mut run, &lost);
         for pod in (0..3).map(SlotName::of) {
             run.model
                 .update_seen(pod, |seen| seen.set_healthy_since(Some(Timestamp(1))));
@@ -347,7 +349,7 @@ fn the_volume_of_an_earlier_voter_relies_on_the_safety_backup_of_its_cluster() {
         "{:?}",
         row(&run)
     );
-    check_backups(&mut run, &BackupCheck::Lost("it is missing".to_owned()));
+    set_backup_checks(&mut run, &BackupCheck::Lost("it is missing".to_owned()));
     assert!(!row(&run).is_deletable);
 }
 
@@ -372,10 +374,10 @@ fn waiting_for_space() -> Run {
             report: None,
         };
         run.model.apply(Event::TaskStatus(status), run.now);
-        run.reports_set_aside_data(pod, (2, index));
+        run.report_set_aside_data(pod, (2, index));
     }
     assert_eq!(run.uploading_pod(), Some(1));
-    run.upload_ends(Ok(()));
+    run.end_upload(Ok(()));
     drop(run.decide_and_absorb());
     run
 }
@@ -383,7 +385,7 @@ fn waiting_for_space() -> Run {
 #[test]
 fn members_that_wait_for_space_roll_back_if_the_safety_backup_gets_no_proof() {
     let fails: fn(&mut Run) =
-        |run| check_backups(run, &BackupCheck::Unconfirmed("no answer".to_owned()));
+        |run| set_backup_checks(run, &BackupCheck::Unconfirmed("no answer".to_owned()));
     let is_slow: fn(&mut Run) = |run| {
         let listing = super::hosts::listing(
             &run.model,
@@ -416,8 +418,8 @@ fn members_that_wait_for_space_roll_back_if_the_safety_backup_gets_no_proof() {
         assert!(error.contains(cause), "{error}");
 
         // The backup store recovers only after the rollback has begun, so no data may be deleted.
-        check_backups(&mut run, &DURABLE);
-        run.lists_store(&DURABLE);
+        set_backup_checks(&mut run, &DURABLE);
+        run.list_store(&DURABLE);
         assert!(run.pods_asked_to_delete().is_empty());
         assert!((0..3).all(|pod| run.copies(pod)[0].found.is_some()));
     }
@@ -426,7 +428,7 @@ fn members_that_wait_for_space_roll_back_if_the_safety_backup_gets_no_proof() {
 #[test]
 fn a_restore_does_not_roll_back_to_data_that_it_has_released() {
     let mut run = waiting_for_space();
-    run.lists_store(&DURABLE);
+    run.list_store(&DURABLE);
     assert_eq!(run.pods_asked_to_delete(), [0, 1, 2]);
     assert!(
         run.model
@@ -437,7 +439,7 @@ fn a_restore_does_not_roll_back_to_data_that_it_has_released() {
             .is_empty()
     );
 
-    check_backups(&mut run, &BackupCheck::Unconfirmed("no answer".to_owned()));
+    set_backup_checks(&mut run, &BackupCheck::Unconfirmed("no answer".to_owned()));
     drop(run.decide_and_absorb());
     run.wait(120);
     assert_eq!(run.decide_and_absorb().state.restore().unwrap().error, None);

@@ -10,7 +10,7 @@ use etcd_planner::health::assess;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::AgentFacts;
 use etcd_planner::model::state::{
-    NewPlace, ReplaceCause, ReplaceMethod, ReplaceOptions, Replacement, SlotFields,
+    ReplaceCause, ReplaceLocation, ReplaceMethod, ReplaceOptions, Replacement, SlotFields,
 };
 
 use super::changes::settle;
@@ -21,12 +21,12 @@ const ZERO: SlotName = SlotName::of(0);
 const TWO: SlotName = SlotName::of(2);
 
 const ANY: ReplaceOptions = ReplaceOptions {
-    place: NewPlace::Any,
+    place: ReplaceLocation::Any,
     force: false,
 };
 
 const ELSEWHERE: ReplaceOptions = ReplaceOptions {
-    place: NewPlace::Elsewhere,
+    place: ReplaceLocation::Elsewhere,
     force: false,
 };
 
@@ -90,7 +90,7 @@ fn in_place_at_once_where_each_agent_has_a_member() {
     let mut model = healthy(3, 3);
     assert_eq!(
         replacement::validate(&assess(&model), TWO, ANY, ReplaceCause::Operator),
-        Ok(NewPlace::InPlace)
+        Ok(ReplaceLocation::InPlace)
     );
     replace(&mut model, TWO, ANY);
     let (effects, why) = turn(&mut model, TWO, 0);
@@ -103,7 +103,7 @@ fn another_agent_has_a_minute_to_offer_room() {
     let mut model = healthy(3, 4);
     assert_eq!(
         replacement::validate(&assess(&model), TWO, ANY, ReplaceCause::Operator),
-        Ok(NewPlace::Elsewhere)
+        Ok(ReplaceLocation::Elsewhere)
     );
     replace(&mut model, TWO, ANY);
     for second in [0, 59] {
@@ -132,7 +132,7 @@ fn elsewhere_or_not_at_all() {
         (None, None)
     );
     assert!(pod.launch().unwrap().stop_asked.is_none());
-    let why = pod.replacement().given_up().unwrap();
+    let why = pod.replacement().given_up_reason().unwrap();
     assert!(why.contains("Add an agent"), "{why}");
     let plans = etcd_planner::plans::plans(&model, &Default::default());
     let recovery = plans.iter().find(|plan| plan.name == "recovery").unwrap();
@@ -145,7 +145,7 @@ fn elsewhere_or_not_at_all() {
 fn the_only_voter_needs_another_agent() {
     let forced = ReplaceOptions { force: true, ..ANY };
     let in_place = ReplaceOptions {
-        place: NewPlace::InPlace,
+        place: ReplaceLocation::InPlace,
         force: true,
     };
     for how in [ANY, forced, in_place] {
@@ -169,7 +169,7 @@ fn the_only_voter_needs_another_agent() {
             forced,
             ReplaceCause::Operator
         ),
-        Ok(NewPlace::Elsewhere)
+        Ok(ReplaceLocation::Elsewhere)
     );
 }
 
@@ -293,7 +293,7 @@ fn a_member_that_has_left_returns_if_the_others_lose_their_quorum() {
         let returns = matches!(pod.membership(), Membership::Voter(_));
         assert_eq!(returns, !is_removed, "{:?}", pod.membership());
         assert_eq!(pod.membership().member_id(), Some(member_id(2)));
-        assert_eq!(pod.replacement().given_up().is_some(), returns);
+        assert_eq!(pod.replacement().given_up_reason().is_some(), returns);
     }
 }
 
@@ -369,7 +369,7 @@ fn a_serving_member_is_not_rebuilt_on_an_excluded_host() {
     );
     assert!(dry_run(&excluding(3), ZERO, ANY).is_ok());
     let in_place = ReplaceOptions {
-        place: NewPlace::InPlace,
+        place: ReplaceLocation::InPlace,
         force: false,
     };
     let said = dry_run(&excluding(3), TWO, in_place).unwrap();
@@ -383,7 +383,7 @@ fn a_serving_member_is_not_rebuilt_on_an_excluded_host() {
     fail(&mut model, 2);
     assert_eq!(
         replacement::validate(&assess(&model), TWO, ANY, ReplaceCause::Operator),
-        Ok(NewPlace::InPlace)
+        Ok(ReplaceLocation::InPlace)
     );
 
     // Another agent is allowed, but makes no offer.
@@ -392,7 +392,10 @@ fn a_serving_member_is_not_rebuilt_on_an_excluded_host() {
     turn(&mut model, TWO, 0);
     let (effects, _) = turn(&mut model, TWO, 60);
     assert!(!effects.contains(&"kill etcd-2".to_owned()), "{effects:?}");
-    let why = model.state.slots()[TWO].replacement().given_up().unwrap();
+    let why = model.state.slots()[TWO]
+        .replacement()
+        .given_up_reason()
+        .unwrap();
     assert!(
         why.contains("UNLIKE") && why.contains("--in-place"),
         "{why}"

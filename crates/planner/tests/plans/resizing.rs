@@ -278,7 +278,10 @@ fn growth_with_room() {
         run.turn(1, "");
         assert_eq!(run.placement(1).resize, None);
         assert_eq!(run.placement(1).over_since, None);
-        assert_eq!(run.model.state.slots()[SlotName::of(1)].updating(), None);
+        assert_eq!(
+            run.model.state.slots()[SlotName::of(1)].update_attempt(),
+            None
+        );
     }
 }
 

@@ -2,7 +2,7 @@
 //! such restores leave behind.
 
 use etcd_planner::Effect;
-use etcd_planner::changes::restore::disk_space::{self, Flags};
+use etcd_planner::changes::restore::disk_space::{self, RestoreFlags};
 use etcd_planner::commands::validation::Command;
 use etcd_planner::model::state::{
     Initiator, MembersPhase, Paused, RestoreSource, StopCause, Volume,
@@ -13,7 +13,7 @@ use super::lost_hosts::{lose_agent_of, offer_of_place, silence};
 use super::resizing::Run;
 use super::*;
 
-const AWAY: SlotName = SlotName::of(2);
+const AWAY_POD: SlotName = SlotName::of(2);
 const MB: u64 = 1 << 20;
 
 fn restore(fenced: &[SlotName]) -> Command {
@@ -45,9 +45,9 @@ fn stop_restore(run: &mut Run) {
 fn fenced_restore(free_bytes: u64) -> Run {
     let mut run = Run::new(|_| {});
     (0..2).for_each(|pod| run.report_disk(pod, free_bytes, 0));
-    lose_agent_of(&mut run, AWAY);
-    silence(&mut run, AWAY);
-    send(&mut run, restore(&[AWAY]));
+    lose_agent_of(&mut run, AWAY_POD);
+    silence(&mut run, AWAY_POD);
+    send(&mut run, restore(&[AWAY_POD]));
     let from = RestoreSource::Backup {
         id: "1".into(),
         path: "/x".into(),
@@ -70,20 +70,20 @@ fn a_fence_takes_effect_only_when_the_others_have_stopped() {
     for mut run in [failed, stopped] {
         assert_eq!(run.restore_plan().errors.len(), 1);
         let state = run.decide_and_absorb().state;
-        assert!(state.cluster().is_formed() && state.replaced().is_empty());
+        assert!(state.cluster().is_formed() && state.replaced_clusters().is_empty());
         assert_eq!(
-            state.identity_of(AWAY),
-            Run::new(|_| {}).model.state.identity_of(AWAY)
+            state.identity_of(AWAY_POD),
+            Run::new(|_| {}).model.state.identity_of(AWAY_POD)
         );
-        assert!(state.slots()[AWAY].runs() && state.left_volumes().is_empty());
+        assert!(state.slots()[AWAY_POD].runs() && state.left_volumes().is_empty());
     }
 
     let mut run = fenced_restore(1 << 40);
-    let volume = run.model.state.reservation_of(AWAY).cloned().unwrap();
+    let volume = run.model.state.reservation_of(AWAY_POD).cloned().unwrap();
     (0..2).for_each(|pod| run.ends(pod));
     let state = run.decide_and_absorb().state;
     assert!(state.cluster().phase() == MembersPhase::Forming);
-    assert_eq!(state.reservation_of(AWAY), None);
+    assert_eq!(state.reservation_of(AWAY_POD), None);
     assert_eq!(state.unread_volumes(), [volume].into());
 }
 
@@ -92,8 +92,8 @@ fn the_remedy_for_a_member_that_cannot_stop_is_a_command() {
     let mut run = Run::restoring(5000 * MB, |_| {});
     drop(run.decide_and_absorb());
     (0..2).for_each(|pod| run.ends(pod));
-    lose_agent_of(&mut run, AWAY);
-    silence(&mut run, AWAY);
+    lose_agent_of(&mut run, AWAY_POD);
+    silence(&mut run, AWAY_POD);
     let decision = run.decide_and_absorb();
     let service_waiting = decision.service_waiting.as_ref();
     let conditions = conditions_with(&run.model, &decision.waiting, service_waiting);
@@ -135,7 +135,7 @@ fn a_volume_from_a_scale_in_is_unread_after_a_restore() {
     let mut run = Run::restoring(5000 * MB, |model| {
         model.state.edit_left_volumes().push(
             Volume::left_by(etcd_launch::PodIndex(3), placement, NOW, "decommissioned")
-                .for_operator(),
+                .retained_for_operator(),
         );
     });
     drop(run.decide_and_absorb());
@@ -196,7 +196,7 @@ fn the_space_check_counts_wal_files_and_the_safety_backup() {
             SlotName::of(0),
             run.model.seen(SlotName::of(0)).disk_space_report.unwrap(),
         )];
-        let flags = Flags {
+        let flags = RestoreFlags {
             fenced: &[],
             deletes_old,
             without_saving,
@@ -214,7 +214,7 @@ fn the_space_check_counts_wal_files_and_the_safety_backup() {
 fn a_complete_restore_stays_complete_during_an_update() {
     let mut run = Run::restored();
     run.model.state.edit_replaced().clear();
-    let slot = run.model.state.edit_slots().get_mut(AWAY).unwrap();
+    let slot = run.model.state.edit_slots().get_mut(AWAY_POD).unwrap();
     slot.edit_launch().as_mut().unwrap().stop_asked = Some(StopCause::Roll);
     assert_eq!(run.restore_plan().status, Status::Complete);
 }
@@ -229,9 +229,9 @@ fn a_safety_backup_is_pointed_to_only_if_the_cluster_was_down() {
             .edit_restore()
             .rollback_sources
             .truncate(responding_members);
-        (0..3).for_each(|pod| run.reports_set_aside_data(pod, (2, 20)));
+        (0..3).for_each(|pod| run.report_set_aside_data(pod, (2, 20)));
         assert!(run.uploading_pod().is_some());
-        run.upload_ends(Ok(()));
+        run.end_upload(Ok(()));
         assert_eq!(
             run.model
                 .state
@@ -328,7 +328,7 @@ fn a_rollback_starts_from_the_longest_reported_log() {
             sources.retain(|source| source.slot.pod().0 != newest_pod);
         }
         for (pod, index) in (0..).zip(log_ends) {
-            run.reports_set_aside_data(pod, (2, index));
+            run.report_set_aside_data(pod, (2, index));
         }
         drop(run.decide_and_absorb());
         stop_restore(&mut run);

@@ -33,7 +33,7 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
         .values_mut()
         .for_each(|it| it.set_probe(None));
     // The scheduler has restarted, and knows no more than that their tasks run.
-    assert_eq!(judge(&model), Err(RestoreRefusal::MostRun));
+    assert_eq!(judge(&model), Err(RestoreRefusal::MajorityStillRunning));
     let task = model
         .seen_mut(SlotName::of(0))
         .and_then(|it| it.task.as_mut())
@@ -304,7 +304,7 @@ fn a_restore_is_taken_back_with_the_data_from_before() {
     let backup = "1";
     run.model.apply(asked(backup), NOW);
     run.model.apply(prepared(NOW), NOW);
-    run.stages();
+    run.finish_staging();
     let decision = plan(&run.model, &turn_at(NOW));
     assert!(decision.state.cluster().phase() == MembersPhase::Stopping);
     let is_quick = |it: &&Effect| matches!(it, Effect::Kill { is_short: true, .. });
@@ -459,7 +459,7 @@ fn a_backup_that_most_members_cannot_restore_is_given_up() {
         let mut run = Run::new(|_| {});
         run.model.apply(asked("1"), NOW);
         run.model.apply(prepared(NOW), NOW);
-        run.stages();
+        run.finish_staging();
         let decision = plan(&run.model, &turn_at(NOW));
         run.model.absorb(decision, NOW);
         let state = &mut run.model.state;
@@ -505,7 +505,7 @@ fn members_begin_anew_on_their_places() {
     run.wait(3600);
     run.model.apply(asked("1"), run.now);
     run.model.apply(prepared(run.now), run.now);
-    run.stages();
+    run.finish_staging();
     let decision = plan(&run.model, &turn_at(run.now));
     run.model.absorb(decision, run.now);
     assert_eq!(run.model.state.cluster().phase(), MembersPhase::Stopping);

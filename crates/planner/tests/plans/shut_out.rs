@@ -34,7 +34,7 @@ fn report_serving(run: &mut Run, pod: u16, serves: bool) {
 }
 
 /// Makes the probe of `pod` fail. With `wants_user`, etcd rejects it for lack of authentication.
-fn silence(run: &mut Run, pod: u16, wants_user: bool) {
+fn fail_probe(run: &mut Run, pod: u16, wants_user: bool) {
     let why = "no answer".to_owned();
     let answer = Err(NoAnswer { why, wants_user });
     run.model
@@ -42,27 +42,32 @@ fn silence(run: &mut Run, pod: u16, wants_user: bool) {
 }
 
 /// Returns the members that a restore's refusal names as serving or possibly serving.
-fn may_serve(refused: Result<(), RestoreRefusal>) -> Option<String> {
+fn possibly_serving_members(refused: Result<(), RestoreRefusal>) -> Option<String> {
     match refused {
-        Err(RestoreRefusal::MayServe(members) | RestoreRefusal::Serves(members)) => {
-            Some(members)
-        }
+        Err(
+            RestoreRefusal::MayServe(members) | RestoreRefusal::RecentlyServed(members),
+        ) => Some(members),
         _ => None,
     }
 }
 
 #[test]
 fn nothing_is_restored_over_what_clients_are_served_from() {
-    let restore_blockers =
-        |run: &Run| may_serve(restore::validate_backup_restore(&run.model, &[]));
-    let unsaved_restore_blockers =
-        |run: &Run| may_serve(restore::validate_restore_without_saving(&run.model, &[]));
+    let restore_blockers = |run: &Run| {
+        possibly_serving_members(restore::validate_backup_restore(&run.model, &[]))
+    };
+    let unsaved_restore_blockers = |run: &Run| {
+        possibly_serving_members(restore::validate_restore_without_saving(
+            &run.model,
+            &[],
+        ))
+    };
     let mut run = Run::new(|_| {});
     // A normal restore is allowed, because it saves the current data first.
     assert_eq!(restore_blockers(&run), None);
     assert!(unsaved_restore_blockers(&run).is_some());
 
-    (0..3).for_each(|pod| silence(&mut run, pod, true));
+    (0..3).for_each(|pod| fail_probe(&mut run, pod, true));
     assert_eq!(
         restore_blockers(&run).as_deref(),
         Some("etcd-0, etcd-1, etcd-2")
@@ -70,7 +75,7 @@ fn nothing_is_restored_over_what_clients_are_served_from() {
 
     // Silence does not prove that the members serve no clients, so only a restore that tries to
     // save the current data is allowed.
-    (0..3).for_each(|pod| silence(&mut run, pod, false));
+    (0..3).for_each(|pod| fail_probe(&mut run, pod, false));
     assert_eq!(restore_blockers(&run), None);
     let silent_members = "etcd-0 (no answer), etcd-1 (no answer), etcd-2 (no answer)";
     assert_eq!(
@@ -107,9 +112,13 @@ fn a_lost_learner_is_no_missing_vote() {
         may_return: None,
     };
     *learner.edit_launch() = None;
-    silence(&mut run, 0, false);
+    fail_probe(&mut run, 0, false);
     assert!(
-        may_serve(restore::validate_restore_without_saving(&run.model, &[])).is_some()
+        possibly_serving_members(restore::validate_restore_without_saving(
+            &run.model,
+            &[]
+        ))
+        .is_some()
     );
 }
 
@@ -119,7 +128,7 @@ fn a_member_that_serves_is_not_down() {
     let mut is_replaced = |serves: bool| {
         for _ in 0..10 {
             run.wait(10);
-            silence(&mut run, 1, false);
+            fail_probe(&mut run, 1, false);
             report_serving(&mut run, 1, serves);
             for pod in [0, 2].map(SlotName::of) {
                 run.model
@@ -141,11 +150,11 @@ fn a_member_that_serves_is_not_down() {
     assert!(is_replaced(false));
 }
 
-fn status(run: &Run) -> String {
+fn status_text(run: &Run) -> String {
     service_text_at(&run.model, run.now)
 }
 
-fn pass(run: &mut Run, seconds: u64) {
+fn advance_clock(run: &mut Run, seconds: u64) {
     run.now = run.now.plus(std::time::Duration::from_secs(seconds));
     run.model.apply(Event::Tick, run.now);
 }
@@ -154,26 +163,26 @@ fn pass(run: &mut Run, seconds: u64) {
 fn the_last_report_of_a_dead_host_is_no_evidence() {
     let mut run = Run::new(|_| {});
     (0..3).for_each(|pod| report_serving(&mut run, pod, true));
-    pass(&mut run, 1);
-    (0..3).for_each(|pod| silence(&mut run, pod, false));
-    pass(&mut run, 6);
+    advance_clock(&mut run, 1);
+    (0..3).for_each(|pod| fail_probe(&mut run, pod, false));
+    advance_clock(&mut run, 6);
     assert!(
-        status(&run).starts_with("not known whether"),
+        status_text(&run).starts_with("not known whether"),
         "{}",
-        status(&run)
+        status_text(&run)
     );
     report_serving(&mut run, 1, true);
     assert!(
-        status(&run).starts_with("the members have a quorum"),
+        status_text(&run).starts_with("the members have a quorum"),
         "{}",
-        status(&run)
+        status_text(&run)
     );
 }
 
 #[test]
 fn refusals_advise_nothing_that_cannot_help() {
     let mut run = Run::new(|_| {});
-    (0..3).for_each(|pod| silence(&mut run, pod, true));
+    (0..3).for_each(|pod| fail_probe(&mut run, pod, true));
     let refusal =
         restore::validate_backup_restore(&run.model, &[0, 1, 2].map(SlotName::of))
             .unwrap_err();
@@ -211,7 +220,7 @@ fn advice_and_reseed_after_take_the_newest_of_volumes_and_backups() {
         ),
     ] {
         let mut run = Run::new(|_| {});
-        (0..3).for_each(|pod| silence(&mut run, pod, false));
+        (0..3).for_each(|pod| fail_probe(&mut run, pod, false));
         for pod in [1, 2].map(SlotName::of) {
             let slot = run.model.state.edit_slots().get_mut(pod).unwrap();
             *slot.edit_launch() = None;
@@ -219,8 +228,8 @@ fn advice_and_reseed_after_take_the_newest_of_volumes_and_backups() {
         }
         report_serving(&mut run, 0, false);
         run.model.observe_at(Observation::Backups(newest), run.now);
-        pass(&mut run, 10);
-        assert!(status(&run).contains(advice), "{}", status(&run));
+        advance_clock(&mut run, 10);
+        assert!(status_text(&run).contains(advice), "{}", status_text(&run));
         run.model.target.reseed_after_ms = Some(1000);
         let decision = etcd_planner::plan(&run.model, &turn_at(run.now));
         assert_eq!(
@@ -233,15 +242,15 @@ fn advice_and_reseed_after_take_the_newest_of_volumes_and_backups() {
 #[test]
 fn members_that_return_after_a_long_outage_get_time_for_an_election() {
     let mut run = Run::new(|_| {});
-    (0..3).for_each(|pod| silence(&mut run, pod, false));
-    pass(&mut run, 600);
+    (0..3).for_each(|pod| fail_probe(&mut run, pod, false));
+    advance_clock(&mut run, 600);
     for slot in run.model.state.edit_slots().values_mut() {
         slot.edit_launch().as_mut().unwrap().issued = run.now;
     }
     for (seconds, is_deadlocked) in [(5, false), (300, true)] {
-        pass(&mut run, seconds);
+        advance_clock(&mut run, seconds);
         for pod in 0..3 {
-            silence(&mut run, pod, false);
+            fail_probe(&mut run, pod, false);
             report_serving(&mut run, pod, false);
         }
         let text = service_text(&run.model, &plan(&run.model, &turn_at(run.now)))
@@ -254,7 +263,7 @@ fn members_that_return_after_a_long_outage_get_time_for_an_election() {
 /// `backups`.
 fn sole_survivor_with(backups: StoredBackups) -> Run {
     let mut run = Run::new(|_| {});
-    (0..3).for_each(|pod| silence(&mut run, pod, false));
+    (0..3).for_each(|pod| fail_probe(&mut run, pod, false));
     for pod in [1, 2].map(SlotName::of) {
         let slot = run.model.state.edit_slots().get_mut(pod).unwrap();
         *slot.edit_launch() = None;
@@ -284,10 +293,10 @@ fn the_wait_for_the_backups_ends_with_a_next_step_and_no_automatic_reseed() {
     for backups in [StoredBackups::Pending, unread] {
         let mut run = sole_survivor_with(backups);
         for (seconds, has_next_step) in [(100, false), (30, true)] {
-            pass(&mut run, seconds);
-            silence(&mut run, 0, false);
+            advance_clock(&mut run, seconds);
+            fail_probe(&mut run, 0, false);
             report_serving(&mut run, 0, false);
-            let text = status(&run);
+            let text = status_text(&run);
             assert_eq!(text.contains("`reseed etcd-0`"), has_next_step, "{text}");
             assert_eq!(text.contains("`backup list`"), has_next_step, "{text}");
             assert!(!is_recovered_by_policy(&run));
@@ -301,8 +310,8 @@ fn a_full_store_is_ranked_and_its_repair_comes_first() {
     backup.position = Some(LogPosition { term: 2, index: 12 });
     backup.unstored_changes = Some("120 MB are free".into());
     let mut run = sole_survivor_with(StoredBackups::Listed(vec![backup]));
-    pass(&mut run, 10);
-    let text = status(&run);
+    advance_clock(&mut run, 10);
+    let text = status_text(&run);
     let (repair, restore) = (text.find("Free space"), text.find("`restore b "));
     assert!(repair.is_some() && repair < restore, "{text}");
     assert!(!is_recovered_by_policy(&run));

@@ -3,7 +3,7 @@
 
 use etcd_launch::volume_jobs::{Job, JobState, KeptData, VolumeReport, VolumeRequest};
 use etcd_launch::{EtcdVersion, FORMAT, LogPosition, SupersededIdentity};
-use etcd_planner::changes::restore::disk_space::{Flags, validate_all};
+use etcd_planner::changes::restore::disk_space::{RestoreFlags, validate_all};
 use etcd_planner::model::backup_proof::{BackupCheck, Storage};
 use etcd_planner::model::command::Command;
 use etcd_planner::model::observation::Observation;
@@ -33,14 +33,14 @@ impl Run {
     /// Returns three members with volumes of 5120 MB, and a requested restore whose backup of
     /// `bytes` has passed its check. `change` edits the model before the request.
     pub(super) fn restoring(bytes: u64, change: impl FnOnce(&mut Model)) -> Self {
-        let mut run = Run::asked_to_restore(change);
+        let mut run = Run::with_restore_requested(change);
         let from = backup("1", bytes);
         run.model
             .apply(Event::RestorePrepared { since: NOW, from }, NOW);
         run
     }
 
-    fn asked_to_restore(change: impl FnOnce(&mut Model)) -> Self {
+    fn with_restore_requested(change: impl FnOnce(&mut Model)) -> Self {
         let mut run = Run::new(|_| {});
         (0..3).for_each(|pod| run.report_disk(pod, 1 << 40, 0));
         change(&mut run.model);
@@ -57,12 +57,12 @@ impl Run {
 
     /// Makes all executors report that they have staged the backup, so that the next planner pass
     /// stops the members.
-    pub(super) fn stages(&mut self) {
-        let requests = self.requests();
+    pub(super) fn finish_staging(&mut self) {
+        let requests = self.volume_requests();
         assert_eq!(requests.len(), 3);
         for (pod, request) in requests {
             let (id, state) = (request.stage.unwrap().id, JobState::Done);
-            self.reports(pod, |report| report.stage = Some(Job { id, state }));
+            self.report_volume(pod, |report| report.stage = Some(Job { id, state }));
         }
     }
 
@@ -108,7 +108,7 @@ impl Run {
 
     /// Lets 2 s pass, runs a planner pass, and returns the volume request that it sends to each
     /// pod's executor.
-    pub(super) fn requests(&mut self) -> BTreeMap<u16, VolumeRequest> {
+    pub(super) fn volume_requests(&mut self) -> BTreeMap<u16, VolumeRequest> {
         self.wait(2);
         let requests = self.decide_and_absorb().effects.into_iter().filter_map(
             |effect| match effect {
@@ -119,7 +119,11 @@ impl Run {
         requests.collect()
     }
 
-    pub(super) fn reports(&mut self, pod: u16, change: impl FnOnce(&mut VolumeReport)) {
+    pub(super) fn report_volume(
+        &mut self,
+        pod: u16,
+        change: impl FnOnce(&mut VolumeReport),
+    ) {
         let mut report = VolumeReport {
             format: FORMAT,
             pod: SlotName::of(pod),
@@ -136,13 +140,13 @@ impl Run {
 
     /// Makes the pod's executor report that its volume holds set-aside data of cluster 1, whose WAL
     /// ends at this term and index.
-    pub(super) fn reports_set_aside_data(&mut self, pod: u16, (term, index): (u64, u64)) {
+    pub(super) fn report_set_aside_data(&mut self, pod: u16, (term, index): (u64, u64)) {
         let owner = SupersededIdentity {
             cluster_id: ClusterId(1),
             member_id: member_id(pod),
         };
         let log_end = LogPosition { term, index };
-        self.reports(pod, |it| {
+        self.report_volume(pod, |it| {
             it.kept = Some(vec![KeptData {
                 owner,
                 log_end,
@@ -172,7 +176,7 @@ impl Run {
 
     /// Runs a planner pass, and returns "stops" if it stops the members, or else why the restore
     /// has failed or is waiting.
-    pub(super) fn outcome(&mut self) -> String {
+    pub(super) fn restore_outcome(&mut self) -> String {
         let decision = self.decide_and_absorb();
         let kills = decision
             .effects
@@ -191,11 +195,11 @@ impl Run {
     }
 
     pub(super) fn uploading_pod(&mut self) -> Option<u16> {
-        let mut requests = self.requests().into_iter();
+        let mut requests = self.volume_requests().into_iter();
         requests.find_map(|(pod, request)| request.export.map(|_| pod))
     }
 
-    pub(super) fn upload_ends(&mut self, result: Result<(), String>) {
+    pub(super) fn end_upload(&mut self, result: Result<(), String>) {
         let secret = self.model.state.export().unwrap().upload.secret.clone();
         let result = result.map(|()| safety_backup(&secret));
         self.model
@@ -204,7 +208,7 @@ impl Run {
 
     /// Runs a planner pass. If the planner needs a listing of the backup store, delivers one with
     /// the result `check` for each backup.
-    pub(super) fn lists_store(&mut self, check: &BackupCheck) {
+    pub(super) fn list_store(&mut self, check: &BackupCheck) {
         drop(self.decide_and_absorb());
         if self.model.needs_listing_after().is_some() {
             self.wait(1);
@@ -220,15 +224,15 @@ impl Run {
 
     /// Lists a durable store that has all backups, and returns the pods whose executors are then
     /// asked to delete a copy of the replaced data.
-    fn releases(&mut self) -> Vec<u16> {
-        self.lists_store(&BackupCheck::Restorable(Storage::Durable));
+    fn deleting_pods_after_listing(&mut self) -> Vec<u16> {
+        self.list_store(&BackupCheck::Restorable(Storage::Durable));
         self.pods_asked_to_delete()
     }
 
     /// Returns the pods whose executors the next planner pass asks to delete a copy of the replaced
     /// data.
     pub(super) fn pods_asked_to_delete(&mut self) -> Vec<u16> {
-        let requests = self.requests().into_iter();
+        let requests = self.volume_requests().into_iter();
         requests
             .filter(|(_, request)| !request.releases.is_empty())
             .map(|(pod, _)| pod)
@@ -264,20 +268,23 @@ fn members_stop_only_when_staging_has_ended_everywhere() {
         ),
     ] {
         let mut run = Run::restoring(1000 * MB, |_| {});
-        for (pod, request) in run.requests() {
+        for (pod, request) in run.volume_requests() {
             let state = if pod == 2 {
                 last.clone()
             } else {
                 JobState::Done
             };
             let id = request.stage.unwrap().id;
-            run.reports(pod, |it| it.stage = Some(Job { id, state }));
+            run.report_volume(pod, |it| it.stage = Some(Job { id, state }));
         }
         assert!(run.model.state.staging().is_some());
-        let outcome = run.outcome();
+        let outcome = run.restore_outcome();
         assert!(outcome.contains(expected), "{outcome}");
         if matches!(last, JobState::Failed(_)) {
-            let cancels = run.requests().into_values().filter(|it| it.stage.is_none());
+            let cancels = run
+                .volume_requests()
+                .into_values()
+                .filter(|it| it.stage.is_none());
             assert_eq!(cancels.count(), 3);
             assert!(run.model.state.staging().is_none());
         }
@@ -291,11 +298,11 @@ fn what_is_staged_during_the_check_counts_only_if_that_backup_passes() {
         ("older", false, "etcd-0 starting"),
         ("1", true, "etcd-0 starting"),
     ] {
-        let mut run = Run::asked_to_restore(|_| {});
+        let mut run = Run::with_restore_requested(|_| {});
         run.model
             .apply(Event::RestoreCheckBegan(backup("1", MB)), NOW);
-        run.stages();
-        let outcome = run.outcome();
+        run.finish_staging();
+        let outcome = run.restore_outcome();
         assert!(
             outcome.starts_with("checking backup 1, and staging 1 MB"),
             "{outcome}"
@@ -310,14 +317,14 @@ fn what_is_staged_during_the_check_counts_only_if_that_backup_passes() {
         run.model
             .apply(Event::RestorePrepared { since: NOW, from }, run.now);
         assert_eq!(run.model.state.staging().is_some(), expected == "stops");
-        let outcome = run.outcome();
+        let outcome = run.restore_outcome();
         assert!(outcome.contains(expected), "{checked_backup}: {outcome}");
     }
 }
 
 #[test]
 fn what_is_staged_during_the_check_rejects_old_auth_tokens() {
-    let mut run = Run::asked_to_restore(|model| {
+    let mut run = Run::with_restore_requested(|model| {
         model.target.tuning.client_cert_auth = true;
         for slot in model.state.edit_slots().values_mut() {
             *slot.edit_launch_config() =
@@ -326,7 +333,7 @@ fn what_is_staged_during_the_check_rejects_old_auth_tokens() {
     });
     run.model
         .apply(Event::RestoreCheckBegan(backup("1", MB)), NOW);
-    let requests = run.requests();
+    let requests = run.volume_requests();
     assert_eq!(requests.len(), 3);
     for (_, request) in requests {
         assert!(request.stage.unwrap().first_raft_index.is_some());
@@ -339,13 +346,16 @@ fn a_silent_or_ended_executor_ends_the_restore() {
     drop(run.decide_and_absorb());
     run.wait(120);
     assert_eq!(
-        run.outcome(),
+        run.restore_outcome(),
         "the executor of etcd-0 has not answered for 120 s"
     );
     let mut run = Run::restoring(MB, |_| {});
     drop(run.decide_and_absorb());
     run.ends(1);
-    assert_eq!(run.outcome(), "the task of etcd-1 ended during staging");
+    assert_eq!(
+        run.restore_outcome(),
+        "the task of etcd-1 ended during staging"
+    );
 }
 
 /// Each volume has 5120 MB, of which the current database and its WAL take 2200 MB. The quota is 2048 MB.
@@ -359,16 +369,17 @@ fn a_tested_etcd_stages_a_full_database_on_the_default_volume() {
         ("3.8.0", 1800, "stops"),
         ("3.8.0", 1300, "staging 1300 MB"),
     ] {
-        let mut run = Run::restoring(megabytes * MB, |model| run_etcd(model, version));
+        let mut run =
+            Run::restoring(megabytes * MB, |model| set_etcd_version(model, version));
         (0..3).for_each(|pod| run.report_disk(pod, 1 << 40, 2200 * MB));
-        let outcome = run.outcome();
+        let outcome = run.restore_outcome();
         assert!(outcome.starts_with(expected), "{version}: {outcome}");
     }
 }
 
 #[test]
 fn a_disk_that_the_sandbox_shares_needs_space_for_one_copy() {
-    let flags = Flags {
+    let flags = RestoreFlags {
         fenced: &[],
         deletes_old: false,
         without_saving: false,
@@ -380,7 +391,7 @@ fn a_disk_that_the_sandbox_shares_needs_space_for_one_copy() {
         ("3.8.0", 2128, true),
     ] {
         let mut run = Run::new(|_| {});
-        run_etcd(&mut run.model, version);
+        set_etcd_version(&mut run.model, version);
         run.report_disk(0, free_mb * MB, 0);
         let mut disk = run.model.seen(SlotName::of(0)).disk_space_report.unwrap();
         disk.snapshot_bytes /= 2;
@@ -391,7 +402,7 @@ fn a_disk_that_the_sandbox_shares_needs_space_for_one_copy() {
 }
 
 /// All members run this version, with the default quota.
-fn run_etcd(model: &mut Model, version: &str) {
+fn set_etcd_version(model: &mut Model, version: &str) {
     model.target.program.version = EtcdVersion::parse(version);
     model.target.tuning.quota_backend_bytes = 2048 * MB;
     for slot in model.state.edit_slots().values_mut() {
@@ -423,12 +434,13 @@ fn without_space_or_a_running_member_all_stop_first() {
     }
     assert!(
         Run::restoring(2400 * MB, |_| {})
-            .outcome()
+            .restore_outcome()
             .starts_with("staging 2400 MB")
     );
-    assert_eq!(Run::restoring(2500 * MB, |_| {}).outcome(), "stops");
+    assert_eq!(Run::restoring(2500 * MB, |_| {}).restore_outcome(), "stops");
     assert_eq!(
-        Run::restoring(MB, |model| *slot(model, 1).edit_launch() = None).outcome(),
+        Run::restoring(MB, |model| *slot(model, 1).edit_launch() = None)
+            .restore_outcome(),
         "stops"
     );
     // The restore fails, because the executors of paused pods would not read the old data for the
@@ -441,7 +453,7 @@ fn without_space_or_a_running_member_all_stop_first() {
             });
         }
     })
-    .outcome();
+    .restore_outcome();
     assert!(
         paused.starts_with("the current data cannot be saved: etcd-1 is paused"),
         "{paused}"
@@ -464,7 +476,7 @@ fn only_a_wal_that_would_win_an_election_is_saved() {
         run.copies(0)[0].origin.reached = high_water_mark;
         for (pod, end) in (0..).zip(log_ends) {
             end.into_iter()
-                .for_each(|end| run.reports_set_aside_data(pod, end));
+                .for_each(|end| run.report_set_aside_data(pod, end));
         }
         assert_eq!(run.uploading_pod(), expected, "{log_ends:?}");
     }
@@ -477,10 +489,10 @@ fn a_learner_may_have_been_promoted() {
     run.copies(2)[0].origin.is_voter = false;
     // With only two voters, either copy would have every write. But the learner may have become a
     // third voter, so one copy is not enough.
-    run.reports_set_aside_data(0, (2, 9));
+    run.report_set_aside_data(0, (2, 9));
     run.wait(60);
     assert_eq!(run.uploading_pod(), None);
-    run.reports_set_aside_data(2, (2, 11));
+    run.report_set_aside_data(2, (2, 11));
     run.wait(60);
     assert_eq!(run.uploading_pod(), Some(2));
 }
@@ -488,7 +500,7 @@ fn a_learner_may_have_been_promoted() {
 #[test]
 fn data_is_kept_and_named_until_a_backup_has_it() {
     let mut run = Run::restored();
-    (0..3).for_each(|pod| run.reports_set_aside_data(pod, (2, 9)));
+    (0..3).for_each(|pod| run.report_set_aside_data(pod, (2, 9)));
     assert_eq!(run.uploading_pod(), Some(0));
     assert_eq!(
         run.restore_plan().waiting.unwrap().code(),
@@ -496,31 +508,31 @@ fn data_is_kept_and_named_until_a_backup_has_it() {
     );
     assert!(run.restore_plan().is_active());
 
-    run.upload_ends(Err("the store is read-only".into()));
+    run.end_upload(Err("the store is read-only".into()));
     assert!(!run.restore_plan().is_active() && run.restore_plan().errors.is_empty());
     let note = notes(&run.model).join("; ");
     assert!(
         note.contains("etcd-2 on 10.0.0.2") && note.contains("the store is read-only"),
         "{note}"
     );
-    let requests = run.requests();
+    let requests = run.volume_requests();
     assert!(requests.values().all(|it| it.releases.is_empty()));
     assert!(
         requests[&1].export.is_some(),
         "the next attempt uses another copy"
     );
 
-    run.upload_ends(Ok(()));
-    assert_eq!(run.releases(), [0, 1, 2]);
-    (0..3).for_each(|pod| run.reports(pod, |it| it.kept = Some(Vec::new())));
-    assert_eq!(run.decide_and_absorb().state.replaced(), []);
+    run.end_upload(Ok(()));
+    assert_eq!(run.deleting_pods_after_listing(), [0, 1, 2]);
+    (0..3).for_each(|pod| run.report_volume(pod, |it| it.kept = Some(Vec::new())));
+    assert_eq!(run.decide_and_absorb().state.replaced_clusters(), []);
     assert!(notes(&run.model).is_empty() && run.restore_plan().errors.is_empty());
 }
 
 #[test]
 fn data_that_no_volume_has_is_an_error() {
     let mut run = Run::restored();
-    (0..3).for_each(|pod| run.reports(pod, |it| it.kept = Some(Vec::new())));
+    (0..3).for_each(|pod| run.report_volume(pod, |it| it.kept = Some(Vec::new())));
     drop(run.decide_and_absorb());
     assert!(run.restore_plan().errors[0].contains("no volume has it any more"));
 }
@@ -528,9 +540,9 @@ fn data_that_no_volume_has_is_an_error() {
 #[test]
 fn kept_data_is_found_after_the_loss_of_the_state_store() {
     let mut run = Run::new(|_| {});
-    run.reports_set_aside_data(0, (2, 9));
+    run.report_set_aside_data(0, (2, 9));
     assert_eq!(run.uploading_pod(), None);
-    run.reports_set_aside_data(1, (2, 10));
+    run.report_set_aside_data(1, (2, 10));
     assert_eq!(run.uploading_pod(), Some(1));
 }
 
@@ -562,7 +574,7 @@ fn a_former_volume_with_unsaved_data_is_not_destroyed() {
 fn a_restore_that_release_1_0_has_prepared_stops_the_members_at_once() {
     let mut run = Run::restoring(MB, |_| {});
     run.model.state.edit_cluster().edit_restore().is_saved = true;
-    assert_eq!(run.outcome(), "stops");
+    assert_eq!(run.restore_outcome(), "stops");
 }
 
 #[test]
@@ -575,13 +587,13 @@ fn a_learner_with_the_last_copy_is_saved() {
             .values_mut()
             .for_each(|seen| seen.set_probe(None));
         let voter = model.state.edit_slots().get_mut(SlotName::of(0)).unwrap();
-        voter.edit_notes().host_gone = true;
+        voter.edit_reservation_flags().host_gone = true;
         let learner = model.state.edit_slots().get_mut(SlotName::of(1)).unwrap();
         *learner.edit_membership() =
             Membership::Learner(learner.membership().enrolled().unwrap().clone());
     });
     let state = run.decide_and_absorb().state;
-    let copies = state.copies_of(&state.replaced()[0]);
+    let copies = state.copies_of(&state.replaced_clusters()[0]);
     let volumes: Vec<&str> = copies
         .iter()
         .map(|(volume, _)| volume.id().0.as_str())
@@ -609,22 +621,22 @@ fn an_earlier_failure_lets_no_restore_overtake_another() {
             .starts_with("backup 1 is being restored"),
         "{refusal}"
     );
-    run.stages();
-    assert_eq!(run.outcome(), "stops");
+    run.finish_staging();
+    assert_eq!(run.restore_outcome(), "stops");
 }
 
 #[test]
 fn a_copy_that_turns_up_during_the_upload_is_not_released_with_it() {
     let mut run = Run::restored();
     (1..3).for_each(|pod| run.copies(pod).clear());
-    run.reports_set_aside_data(0, (2, 20));
+    run.report_set_aside_data(0, (2, 20));
     assert_eq!(run.uploading_pod(), Some(0));
-    run.reports_set_aside_data(1, (2, 30));
-    run.upload_ends(Ok(()));
+    run.report_set_aside_data(1, (2, 30));
+    run.end_upload(Ok(()));
     assert_eq!(run.uploading_pod(), Some(1));
-    run.upload_ends(Ok(()));
+    run.end_upload(Ok(()));
     assert_eq!(run.model.state.unsaved_clusters().count(), 0);
-    run.reports_set_aside_data(2, (2, 40));
+    run.report_set_aside_data(2, (2, 40));
     assert_eq!(run.uploading_pod(), Some(2));
 }
 
@@ -633,10 +645,10 @@ fn an_upload_that_was_given_up_releases_nothing() {
     for has_next_upload_begun in [false, true] {
         let mut run = Run::restored();
         (1..3).for_each(|pod| run.copies(pod).clear());
-        run.reports_set_aside_data(0, (2, 20));
+        run.report_set_aside_data(0, (2, 20));
         assert_eq!(run.uploading_pod(), Some(0));
         run.copies(0)[0].custody = Custody::Unsaved;
-        run.reports_set_aside_data(1, (2, 30));
+        run.report_set_aside_data(1, (2, 30));
         if has_next_upload_begun {
             assert_eq!(run.uploading_pod(), Some(1));
         }
@@ -647,11 +659,11 @@ fn an_upload_that_was_given_up_releases_nothing() {
         run.model.apply(late, run.now);
         assert_eq!(run.model.state.unsaved_clusters().count(), 1);
         assert_eq!(run.uploading_pod(), Some(1));
-        run.upload_ends(Ok(()));
+        run.end_upload(Ok(()));
         // The copy of etcd-1 turned up unexpectedly and may be corrupt, so its backup does not
         // cover the copy of etcd-0, which is saved too.
         assert_eq!(run.uploading_pod(), Some(0));
-        run.upload_ends(Ok(()));
+        run.end_upload(Ok(()));
         assert_eq!(run.model.state.unsaved_clusters().count(), 0);
     }
 }
@@ -672,10 +684,10 @@ fn members_stop_only_after_a_fresh_look_at_the_disks() {
             });
         });
         run.model.state.edit_cluster().edit_restore().deletes_old = deletes_old;
-        assert!(run.outcome().contains("free disk space"));
-        assert!(run.requests().contains_key(&1));
+        assert!(run.restore_outcome().contains("free disk space"));
+        assert!(run.volume_requests().contains_key(&1));
         run.report_disk(1, free * MB, 1000 * MB);
-        let outcome = run.outcome();
+        let outcome = run.restore_outcome();
         assert!(outcome.contains(expected), "{free} MB: {outcome}");
     }
 }
@@ -692,7 +704,10 @@ fn two_of_four_voters_do_not_prove_that_all_is_saved() {
             .insert(etcd_launch::PodIndex(3), pod(3));
         fail(model, 3);
     });
-    assert_eq!(run.decide_and_absorb().state.replaced()[0].read_quorum, 3);
+    assert_eq!(
+        run.decide_and_absorb().state.replaced_clusters()[0].read_quorum,
+        3
+    );
 }
 
 /// A volume that was seen without a WAL may still have data, because its disk may have been mounted
@@ -718,7 +733,8 @@ fn a_volume_that_was_seen_empty_is_neither_cleared_nor_destroyed() {
 fn set_forming(model: &mut Model) {
     let cluster = model.state.cluster().incarnation().unwrap().clone();
     let restore = model.state.restore().unwrap().clone();
-    *model.state.edit_cluster() = Cluster::outdated(restore, cluster);
+    *model.state.edit_cluster() =
+        Cluster::switching_with_outdated_members(restore, cluster);
 }
 
 #[test]
@@ -775,7 +791,12 @@ fn an_initial_member_that_has_ended_unseen_has_data() {
     });
     set_forming(&mut run.model);
     let state = run.decide_and_absorb().state;
-    assert_eq!(state.copies_of(&state.replaced()[0]).volume_count(), 3);
+    assert_eq!(
+        state
+            .copies_of(&state.replaced_clusters()[0])
+            .volume_count(),
+        3
+    );
 }
 
 #[test]
@@ -797,15 +818,15 @@ fn a_reseed_releases_only_through_its_source_and_points_to_the_rest() {
     );
     *state.edit_cluster() = Cluster::joining(cluster.clone(), restore.clone());
     for (pod, index) in [(0, 20), (1, 19), (2, 21)] {
-        run.reports_set_aside_data(pod, (2, index));
+        run.report_set_aside_data(pod, (2, index));
     }
-    let requests = run.requests();
+    let requests = run.volume_requests();
     assert_eq!(
         [0, 1, 2].map(|pod| requests[&pod].releases.len()),
         [1, 1, 0]
     );
     assert!(requests[&2].export.is_some());
-    run.upload_ends(Ok(()));
+    run.end_upload(Ok(()));
     assert!(notes(&run.model).concat().contains("newer log entries"));
 }
 
@@ -813,9 +834,9 @@ fn a_reseed_releases_only_through_its_source_and_points_to_the_rest() {
 fn a_copy_that_turns_up_after_all_others_are_gone_is_pointed_to() {
     let mut run = Run::restored();
     run.model.state.edit_replaced().clear();
-    (0..3).for_each(|pod| run.reports_set_aside_data(pod, (2, 21)));
+    (0..3).for_each(|pod| run.report_set_aside_data(pod, (2, 21)));
     assert!(run.uploading_pod().is_some());
-    run.upload_ends(Ok(()));
+    run.end_upload(Ok(()));
     assert!(notes(&run.model).concat().contains("newer log entries"));
 }
 
@@ -824,38 +845,40 @@ fn a_copy_that_turns_up_after_all_others_are_gone_is_pointed_to() {
 fn a_release_without_a_position_is_saved_again() {
     let mut run = Run::restored();
     run.model.state.edit_replaced()[0].secured = Some(LogPosition::default());
-    (0..3).for_each(|pod| run.reports_set_aside_data(pod, (2, 20)));
+    (0..3).for_each(|pod| run.report_set_aside_data(pod, (2, 20)));
     assert!(run.uploading_pod().is_some());
-    run.upload_ends(Ok(()));
-    assert_eq!(run.releases(), [0, 1, 2]);
+    run.end_upload(Ok(()));
+    assert_eq!(run.deleting_pods_after_listing(), [0, 1, 2]);
 }
 
 #[test]
 fn only_expendable_copies_are_discarded_when_saving_fails() {
     let mut run = Run::restored();
     run.copies(0)[0].origin.is_expendable = true;
-    (0..3).for_each(|pod| run.reports_set_aside_data(pod, (2, 20)));
+    (0..3).for_each(|pod| run.report_set_aside_data(pod, (2, 20)));
     for _ in 0..3 {
-        assert!(run.model.state.replaced()[0].secured.is_none());
+        assert!(run.model.state.replaced_clusters()[0].secured.is_none());
         assert!(run.uploading_pod().is_some());
-        run.upload_ends(Err("the store is down".into()));
+        run.end_upload(Err("the store is down".into()));
     }
-    assert!(run.requests().keys().eq([&0]));
+    assert!(run.volume_requests().keys().eq([&0]));
 }
 
 #[test]
 fn a_copy_whose_safety_backup_is_lost_stays_and_is_saved_again() {
     let mut run = Run::restored();
-    (0..3).for_each(|pod| run.reports_set_aside_data(pod, (2, 20)));
+    (0..3).for_each(|pod| run.report_set_aside_data(pod, (2, 20)));
     assert!(run.uploading_pod().is_some());
-    run.upload_ends(Ok(()));
+    run.end_upload(Ok(()));
     let id = run.model.state.backups_of_copies().next().unwrap().clone();
     let checks = [(id, BackupCheck::Lost("it is missing".to_owned()))].into();
     run.model
         .observe_at(Observation::VolumeBackups(checks), run.now);
-    assert!(run.releases().is_empty() && run.uploading_pod().is_some());
-    run.upload_ends(Ok(()));
-    assert_eq!(run.releases(), [0, 1, 2]);
+    assert!(
+        run.deleting_pods_after_listing().is_empty() && run.uploading_pod().is_some()
+    );
+    run.end_upload(Ok(()));
+    assert_eq!(run.deleting_pods_after_listing(), [0, 1, 2]);
 }
 
 #[test]
@@ -874,7 +897,7 @@ fn an_older_saved_copy_does_not_hide_the_loss_of_the_replaced_data() {
         )
         .used_by(member)
     };
-    let (mut saved, newer) = (left(4).for_operator(), left(5));
+    let (mut saved, newer) = (left(4).retained_for_operator(), left(5));
     let copy = DataCopy::expected(ClusterId(1), Default::default());
     saved.edit_contents().copies.push(DataCopy {
         custody: Custody::Saved(safety_backup("old")),
@@ -882,7 +905,8 @@ fn an_older_saved_copy_does_not_hide_the_loss_of_the_replaced_data() {
     });
     *run.model.state.edit_left_volumes() = vec![saved, newer];
 
-    (0..3).for_each(|pod| run.reports(pod, |report| report.kept = Some(Vec::new())));
+    (0..3)
+        .for_each(|pod| run.report_volume(pod, |report| report.kept = Some(Vec::new())));
     let state = run.decide_and_absorb().state;
     assert!(state.left_volumes()[1].has_unsaved_data());
     assert!(state.restore().unwrap().error.is_some());

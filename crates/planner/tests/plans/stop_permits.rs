@@ -4,14 +4,14 @@
 use etcd_planner::model::command::Command;
 use etcd_planner::model::state::StopCause;
 
-use super::ticking::{ONE, Service, only, refused};
+use super::ticking::{ONE, Service, only_on, refuse_connections};
 use super::*;
 
 const TWO: SlotName = SlotName::of(2);
 
 /// Requests a restart of etcd-1, and returns the code of its waiting reason in the next planner
 /// pass.
-fn restart(service: &mut Service, is_forced: bool) -> String {
+fn restart_waiting_code(service: &mut Service, is_forced: bool) -> String {
     service.apply(if is_forced {
         Command::ForceRestartPod { pod: ONE }.by("alice")
     } else {
@@ -27,9 +27,12 @@ fn a_stop_waits_until_the_last_membership_change_has_shown() {
     for is_forced in [false, true] {
         let mut service = Service::healthy(3);
         service.model.observed.membership_asked = Some(service.now);
-        assert_eq!(restart(&mut service, is_forced), "membership_unsettled");
-        service.pass(1, |_, _| {});
-        assert_eq!(service.count("kill"), 1);
+        assert_eq!(
+            restart_waiting_code(&mut service, is_forced),
+            "membership_unsettled"
+        );
+        service.run_for(1, |_, _| {});
+        assert_eq!(service.effect_count("kill"), 1);
     }
 }
 
@@ -37,25 +40,28 @@ fn a_stop_waits_until_the_last_membership_change_has_shown() {
 fn one_of_five_stops_at_a_time() {
     let mut service = Service::healthy(5);
     service.slot(TWO).edit_launch().as_mut().unwrap().stop_asked = Some(StopCause::Roll);
-    assert_eq!(restart(&mut service, false), "one_at_a_time");
+    assert_eq!(restart_waiting_code(&mut service, false), "one_at_a_time");
 }
 
 #[test]
 fn a_member_that_was_not_probed_yet_is_not_called_unhealthy() {
     let mut service = Service::healthy(3);
-    service.pass(6, only(TWO, refused));
-    assert_eq!(restart(&mut service, false), "stop_would_cost_quorum");
+    service.run_for(6, only_on(TWO, refuse_connections));
+    assert_eq!(
+        restart_waiting_code(&mut service, false),
+        "stop_would_cost_quorum"
+    );
     let mut service = Service::healthy(3);
     service.model.update_seen(TWO, |seen| seen.set_probe(None));
-    assert_eq!(restart(&mut service, false), "others_not_well");
+    assert_eq!(restart_waiting_code(&mut service, false), "others_not_well");
 }
 
 #[test]
 fn the_task_of_a_former_member_needs_no_quorum() {
     let mut service = Service::healthy(3);
     service.slot(ONE).edit_launch().as_mut().unwrap().member_id = Some(MemberId(99));
-    service.pass(1, only(TWO, refused));
-    assert_eq!(service.count("kill"), 1);
+    service.run_for(1, only_on(TWO, refuse_connections));
+    assert_eq!(service.effect_count("kill"), 1);
 }
 
 #[test]
@@ -69,9 +75,9 @@ fn a_restarted_member_holds_up_the_next_stop_until_it_serves_or_has_failed() {
         let mut service = Service::healthy(5);
         service.relaunch(TWO);
         service.slot(TWO).edit_failures().in_a_row = failures;
-        service.pass(seconds, only(TWO, refused));
+        service.run_for(seconds, only_on(TWO, refuse_connections));
         assert_eq!(
-            restart(&mut service, false),
+            restart_waiting_code(&mut service, false),
             reason,
             "{seconds} s, {failures} failures"
         );
@@ -81,17 +87,17 @@ fn a_restarted_member_holds_up_the_next_stop_until_it_serves_or_has_failed() {
 #[test]
 fn so_does_one_that_had_failed_before_its_restart() {
     let mut service = Service::healthy(5);
-    service.pass(20, only(TWO, refused));
+    service.run_for(20, only_on(TWO, refuse_connections));
     service.relaunch(TWO);
-    service.pass(2, only(TWO, refused));
-    assert_eq!(restart(&mut service, false), "one_at_a_time");
+    service.run_for(2, only_on(TWO, refuse_connections));
+    assert_eq!(restart_waiting_code(&mut service, false), "one_at_a_time");
 }
 
 #[test]
 fn a_restart_is_accepted_while_another_member_returns_by_itself() {
     let mut service = Service::healthy(3);
     service.relaunch(TWO);
-    service.pass(2, only(TWO, refused));
+    service.run_for(2, only_on(TWO, refuse_connections));
     assert_eq!(
         etcd_planner::changes::restart::judge(&service.model, ONE),
         Ok(())

@@ -9,7 +9,7 @@ use super::*;
 fn a_restore_that_was_stopped_is_an_error() {
     let mut run = Run::restoring(1, |_| {});
     let by = || "alice".to_owned();
-    run.stages();
+    run.finish_staging();
     assert!(!run.decide_and_absorb().state.cluster().is_formed());
     (0..3).for_each(|pod| run.ends(pod));
     drop(run.decide_and_absorb());

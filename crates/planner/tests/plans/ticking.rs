@@ -23,7 +23,7 @@ pub(crate) const ONE: SlotName = SlotName::of(1);
 pub(crate) struct Sources {
     pub(crate) answer: Option<Result<MemberAnswer, &'static str>>,
     pub(crate) client_check: Option<Result<(), ClientCheckError>>,
-    pub(crate) executor: Option<Diagnostics>,
+    pub(crate) executor_diagnostics: Option<Diagnostics>,
     /// Whether the executor's own linearizable read from its etcd succeeds.
     pub(crate) serves_executor: Option<bool>,
     pub(crate) links: PeerLinks,
@@ -56,28 +56,29 @@ impl Service {
             effects: Vec::new(),
         };
         (0..members).for_each(|index| {
-            service.report(SlotName::of(index), answering(SlotName::of(index)))
+            service
+                .report_phase(SlotName::of(index), answering_phase(SlotName::of(index)))
         });
-        assert_eq!(service.pass(1, |_, _| {}), Verdict::Healthy);
+        assert_eq!(service.run_for(1, |_, _| {}), Verdict::Healthy);
         service
     }
 
-    fn set_calendar(&mut self) {
+    fn sync_wall_clock(&mut self) {
         let calendar = Timestamp(self.now.0.saturating_add_signed(self.clock_step_ms));
         self.model.set_calendar(self.now, calendar);
     }
 
     pub(crate) fn apply(&mut self, event: Event) {
-        self.set_calendar();
+        self.sync_wall_clock();
         self.model.apply(event, self.now);
     }
 
     pub(crate) fn observe(&mut self, observation: Observation) {
-        self.set_calendar();
+        self.sync_wall_clock();
         self.model.observe_at(observation, self.now);
     }
 
-    pub(crate) fn report(&mut self, pod: SlotName, phase: Phase) {
+    pub(crate) fn report_phase(&mut self, pod: SlotName, phase: Phase) {
         let launch = self.model.state.slots()[pod].launch().unwrap();
         self.apply(Event::TaskStatus(TaskStatus {
             task_id: launch.task_id.clone(),
@@ -97,12 +98,12 @@ impl Service {
         let launch = slot.edit_launch().as_mut().unwrap();
         (launch.generation, launch.issued, launch.follows_stop) =
             (generation, self.now, true);
-        self.report(pod, Phase::EtcdStarted);
+        self.report_phase(pod, Phase::EtcdStarted);
     }
 
     /// Lets `seconds` pass, and returns the health verdict. In each second, a client writes, all
     /// sources report with the changes that `fault` makes, and the planner runs.
-    pub(crate) fn pass(
+    pub(crate) fn run_for(
         &mut self,
         seconds: u64,
         fault: impl Fn(SlotName, &mut Sources),
@@ -134,7 +135,7 @@ impl Service {
             self.conditions =
                 conditions_with(&self.model, &waiting, service_waiting.as_ref());
         }
-        Verdict::of(&self.conditions)
+        Verdict::from_conditions(&self.conditions)
     }
 
     fn observe_member(&mut self, pod: SlotName, fault: impl Fn(SlotName, &mut Sources)) {
@@ -153,7 +154,7 @@ impl Service {
             client_check: Some(Ok(())),
             serves_executor: None,
             links: PeerLinks::default(),
-            executor: (!self.is_master_silent).then_some(diagnostics),
+            executor_diagnostics: (!self.is_master_silent).then_some(diagnostics),
         };
         for (learner, _) in self
             .model
@@ -191,7 +192,7 @@ impl Service {
                 }),
             }));
         }
-        if let Some(diagnostics) = sources.executor {
+        if let Some(diagnostics) = sources.executor_diagnostics {
             let launch = self.model.state.slots()[pod].launch();
             self.apply(Event::HealthReported(HealthReport {
                 format: FORMAT,
@@ -209,7 +210,7 @@ impl Service {
         self.model.state.edit_slots().get_mut(pod).unwrap()
     }
 
-    pub(crate) fn demote(&mut self, pod: SlotName) {
+    pub(crate) fn demote_to_learner(&mut self, pod: SlotName) {
         let slot = self.slot(pod);
         *slot.edit_membership() =
             Membership::Learner(slot.membership().enrolled().unwrap().clone());
@@ -217,7 +218,7 @@ impl Service {
     }
 
     /// Returns how many of the effects issued so far have this name.
-    pub(crate) fn count(&self, name: &str) -> usize {
+    pub(crate) fn effect_count(&self, name: &str) -> usize {
         self.effects
             .iter()
             .filter(|effect| effect.name() == name)
@@ -240,7 +241,7 @@ impl Service {
     }
 }
 
-pub(crate) fn answering(pod: SlotName) -> Phase {
+pub(crate) fn answering_phase(pod: SlotName) -> Phase {
     Phase::Answering {
         cluster_id: ClusterId(1),
         member_id: member_id(pod.pod().0),
@@ -248,7 +249,7 @@ pub(crate) fn answering(pod: SlotName) -> Phase {
     }
 }
 
-pub(crate) fn crashed(crashes: u32) -> Phase {
+pub(crate) fn crashed_phase(crashes: u32) -> Phase {
     Phase::Crashed {
         exit: "exited with code 2".into(),
         last_log_lines: Vec::new(),
@@ -267,12 +268,12 @@ pub(crate) fn no_leader(sources: &mut Sources) {
     sources.client_check = None;
 }
 
-pub(crate) fn refused(sources: &mut Sources) {
+pub(crate) fn refuse_connections(sources: &mut Sources) {
     (sources.answer, sources.client_check) = (Some(Err("connection refused")), None);
 }
 
 /// Restricts `fault` to the member in the slot `victim`.
-pub(crate) fn only(
+pub(crate) fn only_on(
     victim: SlotName,
     fault: impl Fn(&mut Sources),
 ) -> impl Fn(SlotName, &mut Sources) {

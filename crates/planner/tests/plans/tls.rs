@@ -68,7 +68,7 @@ fn effects(model: &Model, name: &str) -> usize {
 fn next(model: &Model) -> Option<(SlotName, TlsStage)> {
     let state = decide(model).state;
     let pods = state.slots().iter();
-    let mut pods = pods.filter(|(_, pod)| pod.updating().is_some());
+    let mut pods = pods.filter(|(_, pod)| pod.update_attempt().is_some());
     let (index, pod) = pods.next()?;
     assert!(pods.next().is_none(), "two at a time");
     Some((index, pod.launch_config().unwrap().tls))
@@ -268,7 +268,7 @@ fn tls_is_not_switched_by_other_restarts() {
             .state
             .slots()
             .values()
-            .any(|pod| pod.updating().is_some())
+            .any(|pod| pod.update_attempt().is_some())
     );
     assert_eq!(status_of(&mut updated, "update"), "IN_PROGRESS");
     // As after the first exchange of the authorities.

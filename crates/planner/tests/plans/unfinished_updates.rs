@@ -9,15 +9,15 @@ use etcd_planner::model::state::{RestoreStage, SlotFields, VolumeFault};
 use super::resizing::{Run, whole};
 use super::*;
 
-const FLAG: &str = "--client-crl-file=/missing.crl";
+const BAD_FLAG: &str = "--client-crl-file=/missing.crl";
 
 /// Validates a restore command, and returns the remarks of its preview, or the reason for its
 /// refusal.
-fn restore(model: &Model) -> Result<Option<String>, String> {
-    request_restore(model, false)
+fn validate_restore(model: &Model) -> Result<Option<String>, String> {
+    validate_restore_with(model, false)
 }
 
-fn request_restore(
+fn validate_restore_with(
     model: &Model,
     without_saving: bool,
 ) -> Result<Option<String>, String> {
@@ -33,18 +33,23 @@ fn request_restore(
         .map_err(|refusal| refusal.to_string())
 }
 
-fn add_flag(target: &mut Target) {
-    target.tuning.extra_flags.push(FLAG.to_owned());
+fn add_bad_flag(target: &mut Target) {
+    target.tuning.extra_flags.push(BAD_FLAG.to_owned());
 }
 
 #[test]
 fn a_serving_cluster_is_restored_only_with_options_that_have_served() {
-    let mut run = Run::new(add_flag);
-    assert!(restore(&run.model).unwrap_err().contains(FLAG));
+    let mut run = Run::new(add_bad_flag);
+    assert!(validate_restore(&run.model).unwrap_err().contains(BAD_FLAG));
 
     let mut without_members = run.model.clone();
     (0..3).for_each(|index| fail(&mut without_members, index));
-    assert!(restore(&without_members).unwrap().unwrap().contains(FLAG));
+    assert!(
+        validate_restore(&without_members)
+            .unwrap()
+            .unwrap()
+            .contains(BAD_FLAG)
+    );
 
     let launch_config = run.model.target.launch_config(run.model.target.tls);
     let slot = run
@@ -55,18 +60,18 @@ fn a_serving_cluster_is_restored_only_with_options_that_have_served() {
         .unwrap();
     *slot.edit_launch_config() = Some(launch_config);
     *slot.edit_update() = etcd_planner::model::state::Update::Idle;
-    assert_eq!(restore(&run.model), Ok(None));
+    assert_eq!(validate_restore(&run.model), Ok(None));
 }
 
 #[test]
 fn an_update_after_the_request_stops_no_member() {
     let mut run = Run::restoring(1, |_| {});
-    run.stages();
-    run.wants(add_flag);
+    run.finish_staging();
+    run.wants(add_bad_flag);
     let state = run.decide_and_absorb().state;
     assert!(state.cluster().is_formed());
     assert!(
-        matches!(state.restore().unwrap().stage.clone(), RestoreStage::Failed(why) if why.contains(FLAG))
+        matches!(state.restore().unwrap().stage.clone(), RestoreStage::Failed(why) if why.contains(BAD_FLAG))
     );
 }
 
@@ -88,7 +93,7 @@ fn a_safety_backup_is_promised_only_if_the_volumes_have_it() {
             .edit_fault()
             .replace(VolumeFault::Missing);
         for without_saving in [false, true] {
-            let remarks = request_restore(&model, without_saving).unwrap();
+            let remarks = validate_restore_with(&model, without_saving).unwrap();
             assert!(
                 remark.map_or(remarks.is_none(), |remark| remarks
                     .unwrap()

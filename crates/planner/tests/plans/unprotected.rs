@@ -10,7 +10,7 @@ use super::*;
 
 /// Returns whether the bootstrap of three pods with addresses in `network` is held back because the
 /// protections in `missing` are missing.
-fn waits(network: &str, missing: &[MissingProtection]) -> bool {
+fn is_bootstrap_held_back(network: &str, missing: &[MissingProtection]) -> bool {
     let mut model = service(DeployStrategy::Parallel, 0);
     model.target.missing_protections = missing.to_vec();
     for index in 0..3 {
@@ -47,15 +47,15 @@ fn waits(network: &str, missing: &[MissingProtection]) -> bool {
 #[test]
 fn an_open_cluster_is_bootstrapped_only_on_loopback() {
     for missing in [Tls, ClientCertificates] {
-        assert!(waits("10.0.0", &[missing]));
-        assert!(!waits("127.0.0", &[missing]));
+        assert!(is_bootstrap_held_back("10.0.0", &[missing]));
+        assert!(!is_bootstrap_held_back("127.0.0", &[missing]));
     }
-    assert!(!waits("10.0.0", &[]));
+    assert!(!is_bootstrap_held_back("10.0.0", &[]));
 }
 
 #[test]
 fn client_certificates_that_can_be_bypassed_are_bootstrapped_nowhere() {
-    assert!(waits("127.0.0", &[BackupEncryption]));
+    assert!(is_bootstrap_held_back("127.0.0", &[BackupEncryption]));
 }
 
 #[test]

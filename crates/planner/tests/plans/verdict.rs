@@ -29,7 +29,7 @@ fn each_source_expires_and_comes_back() {
             Verdict::Degraded,
         ),
         (
-            |sources| sources.executor = None,
+            |sources| sources.executor_diagnostics = None,
             Code::ExecutorSilent,
             Verdict::Attention,
         ),
@@ -43,17 +43,20 @@ fn each_source_expires_and_comes_back() {
     ];
     for (fault, code, verdict) in cases {
         let mut service = Service::healthy(3);
-        assert_eq!(service.pass(45, only(ONE, fault)), verdict, "{code}");
+        assert_eq!(service.run_for(45, only_on(ONE, fault)), verdict, "{code}");
         service.assert_next_step(code, "");
-        assert_eq!(service.pass(1, |_, _| {}), Verdict::Healthy, "{code}");
+        assert_eq!(service.run_for(1, |_, _| {}), Verdict::Healthy, "{code}");
     }
 }
 
 #[test]
 fn a_missed_probe_does_not_hide_a_failed_client_check() {
     let mut service = Service::healthy(3);
-    service.pass(45, only(ONE, |sources| sources.client_check = None));
-    assert_eq!(service.pass(1, only(ONE, refused)), Verdict::Degraded);
+    service.run_for(45, only_on(ONE, |sources| sources.client_check = None));
+    assert_eq!(
+        service.run_for(1, only_on(ONE, refuse_connections)),
+        Verdict::Degraded
+    );
     service.assert_next_step(Code::ClientCheckFailed, "");
 }
 
@@ -61,14 +64,14 @@ fn a_missed_probe_does_not_hide_a_failed_client_check() {
 fn the_survivor_of_a_lost_quorum_gets_no_advice() {
     let mut service = Service::healthy(3);
     for pod in [0, 2] {
-        service.report(SlotName::of(pod), crashed(1));
+        service.report_phase(SlotName::of(pod), crashed_phase(1));
     }
-    let verdict = service.pass(45, |pod, sources| {
+    let verdict = service.run_for(45, |pod, sources| {
         if pod == ONE {
             no_leader(sources);
         } else {
-            refused(sources);
-            sources.executor = None;
+            refuse_connections(sources);
+            sources.executor_diagnostics = None;
         }
     });
     assert_eq!(verdict, Verdict::Down);
@@ -88,7 +91,7 @@ fn the_survivor_of_a_lost_quorum_gets_no_advice() {
 fn a_silent_master_is_named_instead_of_the_executors() {
     let mut service = Service::healthy(3);
     service.is_master_silent = true;
-    assert_eq!(service.pass(45, |_, _| {}), Verdict::Attention);
+    assert_eq!(service.run_for(45, |_, _| {}), Verdict::Attention);
     assert_eq!(service.faults(), [Code::MasterSilent]);
 }
 
@@ -98,7 +101,7 @@ fn without_a_master_each_member_says_why_it_is_unconfirmed() {
     service.is_master_silent = true;
     let why = "connection refused".to_owned();
     service.apply(Event::Disconnected { why });
-    service.pass(45, |_, _| {});
+    service.run_for(45, |_, _| {});
     assert_eq!(service.faults(), [Code::NotConnected]);
     let unconfirmed = service.conditions.iter().filter(|condition| {
         condition.pod().is_some() && condition.cause.ends_with("without a Mesos master")
@@ -110,7 +113,7 @@ fn without_a_master_each_member_says_why_it_is_unconfirmed() {
 fn a_failed_client_check_affects_the_verdict_and_not_the_guard() {
     let mut service = Service::healthy(3);
     service.model.target.replace_after_ms = Some(10_000);
-    let verdict = service.pass(60, |_, sources| {
+    let verdict = service.run_for(60, |_, sources| {
         sources.client_check = Some(Err(ClientCheckError::CaExpired))
     });
     assert_eq!(verdict, Verdict::Down);
@@ -129,10 +132,10 @@ fn a_failed_client_check_affects_the_verdict_and_not_the_guard() {
 #[test]
 fn an_election_is_no_fault_and_a_longer_outage_is_down() {
     let mut service = Service::healthy(3);
-    service.pass(5, |_, sources| no_leader(sources));
+    service.run_for(5, |_, sources| no_leader(sources));
     assert_eq!(service.faults(), []);
     assert_eq!(
-        service.pass(5, |_, sources| no_leader(sources)),
+        service.run_for(5, |_, sources| no_leader(sources)),
         Verdict::Down
     );
     service.assert_next_step(Code::NoQuorum, "has no leader");
@@ -142,21 +145,27 @@ fn an_election_is_no_fault_and_a_longer_outage_is_down() {
 fn a_start_excuses_only_its_member_and_only_until_that_has_served() {
     let mut service = Service::healthy(3);
     service.relaunch(ONE);
-    assert_eq!(service.pass(15, only(ONE, refused)), Verdict::Changing);
+    assert_eq!(
+        service.run_for(15, only_on(ONE, refuse_connections)),
+        Verdict::Changing
+    );
     let operation = PlannedWork::Start;
     assert_eq!(
         member_status::of(&service.model, ONE),
         MemberStatus::OutOfService { operation }
     );
-    service.report(ONE, answering(ONE));
-    assert_eq!(service.pass(1, |_, _| {}), Verdict::Healthy);
-    assert_eq!(service.pass(10, only(ONE, no_leader)), Verdict::Degraded);
+    service.report_phase(ONE, answering_phase(ONE));
+    assert_eq!(service.run_for(1, |_, _| {}), Verdict::Healthy);
+    assert_eq!(
+        service.run_for(10, only_on(ONE, no_leader)),
+        Verdict::Degraded
+    );
 
     let mut service = Service::healthy(3);
     service.relaunch(ONE);
-    let verdict = service.pass(10, |pod, sources| {
+    let verdict = service.run_for(10, |pod, sources| {
         if pod == ONE {
-            refused(sources)
+            refuse_connections(sources)
         } else {
             no_leader(sources)
         }
@@ -169,42 +178,54 @@ fn a_start_excuses_only_its_member_and_only_until_that_has_served() {
 fn a_start_without_progress_is_a_fault() {
     let mut service = Service::healthy(3);
     service.relaunch(ONE);
-    assert_eq!(service.pass(40, only(ONE, refused)), Verdict::Degraded);
+    assert_eq!(
+        service.run_for(40, only_on(ONE, refuse_connections)),
+        Verdict::Degraded
+    );
     service.assert_next_step(Code::Degraded, "does not finish its start");
 }
 
 #[test]
 fn a_stop_does_not_excuse_a_start_that_has_not_served() {
     let mut service = Service::healthy(3);
-    service.pass(1, |_, _| {});
+    service.run_for(1, |_, _| {});
     service.relaunch(ONE);
-    assert_eq!(service.pass(15, only(ONE, refused)), Verdict::Changing);
+    assert_eq!(
+        service.run_for(15, only_on(ONE, refuse_connections)),
+        Verdict::Changing
+    );
     service.slot(ONE).edit_launch().as_mut().unwrap().stop_asked =
         Some(etcd_planner::model::state::StopCause::Restart);
-    assert_eq!(service.pass(2, only(ONE, refused)), Verdict::Degraded);
+    assert_eq!(
+        service.run_for(2, only_on(ONE, refuse_connections)),
+        Verdict::Degraded
+    );
 }
 
 #[test]
 fn a_first_answer_is_no_progress() {
     let mut service = Service::healthy(3);
     service.relaunch(ONE);
-    service.pass(15, only(ONE, refused));
-    let applies_nothing = only(ONE, |sources| {
+    service.run_for(15, only_on(ONE, refuse_connections));
+    let applies_nothing = only_on(ONE, |sources| {
         let answer = answer_of(sources);
         (answer.linearizable, answer.raft_applied_index) = (false, 11);
     });
-    assert_eq!(service.pass(15, applies_nothing), Verdict::Degraded);
+    assert_eq!(service.run_for(15, applies_nothing), Verdict::Degraded);
 }
 
 #[test]
 fn a_slow_start_has_a_next_step_only_beside_a_fault() {
     let mut service = Service::healthy(5);
     service.relaunch(ONE);
-    service.report(ONE, Phase::Preparing);
-    assert_eq!(service.pass(31, only(ONE, refused)), Verdict::Changing);
-    service.pass(7, |pod, sources| {
+    service.report_phase(ONE, Phase::Preparing);
+    assert_eq!(
+        service.run_for(31, only_on(ONE, refuse_connections)),
+        Verdict::Changing
+    );
+    service.run_for(7, |pod, sources| {
         if [ONE, SlotName::of(2)].contains(&pod) {
-            refused(sources);
+            refuse_connections(sources);
         }
     });
     service.assert_next_step(Code::MemberChanging, "does not serve yet");
@@ -213,9 +234,12 @@ fn a_slow_start_has_a_next_step_only_beside_a_fault() {
 #[test]
 fn the_restart_of_a_failed_member_is_no_planned_work() {
     let mut service = Service::healthy(3);
-    service.pass(9, only(ONE, no_leader));
+    service.run_for(9, only_on(ONE, no_leader));
     service.relaunch(ONE);
-    assert_eq!(service.pass(1, only(ONE, refused)), Verdict::Degraded);
+    assert_eq!(
+        service.run_for(1, only_on(ONE, refuse_connections)),
+        Verdict::Degraded
+    );
 }
 
 #[test]
@@ -223,7 +247,7 @@ fn the_planned_restart_of_the_only_voter_is_down_without_a_fault() {
     let mut service = Service::healthy(1);
     service.relaunch(SlotName::of(0));
     assert_eq!(
-        service.pass(3, |_, sources| refused(sources)),
+        service.run_for(3, |_, sources| refuse_connections(sources)),
         Verdict::Down
     );
     assert_eq!(service.faults(), []);
@@ -233,14 +257,14 @@ fn the_planned_restart_of_the_only_voter_is_down_without_a_fault() {
 fn silence_is_no_outage_unless_somebody_sees_one() {
     let mut service = Service::healthy(3);
     assert_eq!(
-        service.pass(10, |_, sources| refused(sources)),
+        service.run_for(10, |_, sources| refuse_connections(sources)),
         Verdict::Degraded
     );
-    let verdict = service.pass(1, |pod, sources| {
+    let verdict = service.run_for(1, |pod, sources| {
         if pod == ONE {
             no_leader(sources)
         } else {
-            refused(sources)
+            refuse_connections(sources)
         }
     });
     assert_eq!(verdict, Verdict::Down);
@@ -251,7 +275,7 @@ fn silence_is_no_outage_unless_somebody_sees_one() {
 fn only_a_member_that_applies_entries_is_catching_up() {
     let symptom_after = |applied: fn(u64) -> u64| {
         let mut service = Service::healthy(3);
-        service.pass(15, |pod, sources| {
+        service.run_for(15, |pod, sources| {
             let answer = answer_of(sources);
             answer.raft_index += 10_000;
             answer.linearizable = pod != ONE;
@@ -275,7 +299,7 @@ fn the_source_is_quoted() {
     type Diagnose = fn(&mut Diagnostics);
     let cases: [(Option<Phase>, Diagnose, &str); 3] = [
         (
-            Some(crashed(1)),
+            Some(crashed_phase(1)),
             |diagnostics| diagnostics.exit_reason = Some("permission denied".into()),
             "permission denied",
         ),
@@ -294,12 +318,12 @@ fn the_source_is_quoted() {
         let mut service = Service::healthy(3);
         phase
             .into_iter()
-            .for_each(|phase| service.report(ONE, phase));
-        service.pass(
+            .for_each(|phase| service.report_phase(ONE, phase));
+        service.run_for(
             31,
-            only(ONE, |sources| {
-                refused(sources);
-                diagnose(sources.executor.as_mut().unwrap());
+            only_on(ONE, |sources| {
+                refuse_connections(sources);
+                diagnose(sources.executor_diagnostics.as_mut().unwrap());
             }),
         );
         service.assert_next_step(Code::Degraded, expected_text);
@@ -324,11 +348,11 @@ fn a_crash_at_the_installation_names_the_extra_flags() {
     }
     service.model.target.tuning.extra_flags = flags;
     for pod in (0..3).map(SlotName::of) {
-        service.report(pod, crashed(8));
+        service.report_phase(pod, crashed_phase(8));
     }
-    service.pass(31, |_, sources| {
-        refused(sources);
-        sources.executor.as_mut().unwrap().exit_reason =
+    service.run_for(31, |_, sources| {
+        refuse_connections(sources);
+        sources.executor_diagnostics.as_mut().unwrap().exit_reason =
             Some("not defined: -unknown".into());
     });
     let step = etcd_api::next_step::most_urgent(&service.conditions).unwrap();
@@ -348,21 +372,24 @@ fn repeated_crashes_leave_a_warning_for_five_minutes() {
         (2, Verdict::Healthy),
         (3, Verdict::Attention),
     ] {
-        service.report(ONE, crashed(crash));
-        assert_eq!(service.pass(1, only(ONE, refused)), Verdict::Degraded);
-        service.report(ONE, answering(ONE));
-        assert_eq!(service.pass(11, |_, _| {}), verdict_after_crash);
+        service.report_phase(ONE, crashed_phase(crash));
+        assert_eq!(
+            service.run_for(1, only_on(ONE, refuse_connections)),
+            Verdict::Degraded
+        );
+        service.report_phase(ONE, answering_phase(ONE));
+        assert_eq!(service.run_for(11, |_, _| {}), verdict_after_crash);
     }
-    service.pass(280, |_, _| {});
+    service.run_for(280, |_, _| {});
     service.assert_next_step(
         Code::RepeatedCrashes,
         "3 times in the last minutes: exited with code 2",
     );
-    assert_eq!(service.pass(10, |_, _| {}), Verdict::Healthy);
+    assert_eq!(service.run_for(10, |_, _| {}), Verdict::Healthy);
     assert_eq!(service.model.restarts(ONE).count, 3);
 }
 
-fn with_mutual_tls(service: &mut Service) {
+fn enable_mutual_tls(service: &mut Service) {
     let target = &mut service.model.target;
     (target.tls, target.tuning.client_cert_auth) = (etcd_launch::TlsStage::On, true);
     let launch_config = target.launch_config(target.tls);
@@ -374,10 +401,10 @@ fn with_mutual_tls(service: &mut Service) {
 #[test]
 fn no_member_is_stopped_that_would_get_no_certificates_because_of_a_clock() {
     let mut service = Service::healthy(3);
-    with_mutual_tls(&mut service);
+    enable_mutual_tls(&mut service);
     let clock_is_behind = |_, sources: &mut Sources| {
         let clock = sources
-            .executor
+            .executor_diagnostics
             .as_mut()
             .unwrap()
             .clock_ms
@@ -385,9 +412,9 @@ fn no_member_is_stopped_that_would_get_no_certificates_because_of_a_clock() {
             .unwrap();
         *clock -= 600_000;
     };
-    service.pass(1, clock_is_behind);
+    service.run_for(1, clock_is_behind);
     service.apply(Command::RestartPod { pod: ONE }.by("alice"));
-    service.pass(20, clock_is_behind);
+    service.run_for(20, clock_is_behind);
     service.assert_next_step(
         Code::ClockSkew,
         "10 min ahead of those of the members' hosts",
@@ -399,7 +426,7 @@ fn no_member_is_stopped_that_would_get_no_certificates_because_of_a_clock() {
             .stop_asked
             .is_none()
     );
-    service.pass(10, |_, _| {});
+    service.run_for(10, |_, _| {});
     assert!(
         service.model.state.slots()[ONE]
             .launch()
@@ -427,7 +454,7 @@ fn only_disabled_authentication_is_repaired_unasked() {
         (false, AuthState::Enabled, "etcd.auth_enabled=true", false),
     ] {
         let mut service = Service::healthy(3);
-        with_mutual_tls(&mut service);
+        enable_mutual_tls(&mut service);
         let (model, password) =
             (&mut service.model, is_on.then(|| "/password".to_owned()));
         model.target.authentication = is_on;
@@ -435,7 +462,7 @@ fn only_disabled_authentication_is_repaired_unasked() {
         model.target.root_password = password.clone();
         *model.state.edit_root_password() = password;
         service.observe(Observation::Authentication(state));
-        service.pass(1, |_, _| {});
+        service.run_for(1, |_, _| {});
         service.assert_next_step(Code::SettingDiffers, expected_text);
         let switches = service
             .effects
@@ -452,7 +479,7 @@ fn only_disabled_authentication_is_repaired_unasked() {
 #[test]
 fn a_peer_url_that_was_changed_by_hand_is_reported() {
     let mut service = Service::healthy(3);
-    service.pass(1, |_, sources| {
+    service.run_for(1, |_, sources| {
         answer_of(sources).members[1].peer_urls = vec!["http://elsewhere:2380".into()]
     });
     service.assert_next_step(Code::SettingDiffers, "--peer-urls=http://10.0.0.1:2380`");
@@ -461,14 +488,18 @@ fn a_peer_url_that_was_changed_by_hand_is_reported() {
 #[test]
 fn an_error_from_before_the_fault_is_not_quoted() {
     let mut service = Service::healthy(3);
-    service.pass(1, |_, sources| {
-        sources.executor.as_mut().unwrap().repeated_error = Some("an old error".into());
+    service.run_for(1, |_, sources| {
+        sources
+            .executor_diagnostics
+            .as_mut()
+            .unwrap()
+            .repeated_error = Some("an old error".into());
     });
-    let verdict = service.pass(
+    let verdict = service.run_for(
         8,
-        only(ONE, |sources| {
-            refused(sources);
-            sources.executor = None;
+        only_on(ONE, |sources| {
+            refuse_connections(sources);
+            sources.executor_diagnostics = None;
         }),
     );
     assert_eq!(verdict, Verdict::Degraded);
@@ -484,7 +515,7 @@ fn the_entries_of_the_checks_do_not_keep_the_state_store_busy() {
             if let Some(revision) = revision {
                 service.observe(Observation::Revision(revision));
             }
-            service.pass(1, |_, _| {});
+            service.run_for(1, |_, _| {});
             service.model.state != before
         });
         changes.count()
@@ -498,12 +529,12 @@ fn the_entries_of_the_checks_do_not_keep_the_state_store_busy() {
 #[test]
 fn disabled_authentication_is_repaired_while_a_voter_is_down() {
     let mut service = Service::healthy(3);
-    with_mutual_tls(&mut service);
+    enable_mutual_tls(&mut service);
     service.model.target.authentication = true;
     *service.model.state.edit_authentication() = true;
-    service.pass(20, only(ONE, refused));
+    service.run_for(20, only_on(ONE, refuse_connections));
     service.observe(Observation::Authentication(AuthState::Disabled));
-    service.pass(1, only(ONE, refused));
+    service.run_for(1, only_on(ONE, refuse_connections));
     assert!(
         service.effects.iter().any(|effect| matches!(
             effect,
@@ -515,10 +546,10 @@ fn disabled_authentication_is_repaired_while_a_voter_is_down() {
 #[test]
 fn a_paused_pod_does_not_suspend_the_deadline_of_authentication() {
     let mut service = Service::healthy(3);
-    with_mutual_tls(&mut service);
+    enable_mutual_tls(&mut service);
     service.apply(Command::PausePod { pod: ONE }.by("alice"));
     service.slot(ONE).edit_launch().as_mut().unwrap().paused = true;
     service.model.target.authentication = true;
-    service.pass(70, only(ONE, refused));
+    service.run_for(70, only_on(ONE, refuse_connections));
     service.assert_next_step(Code::Overdue, "Resume, repair or replace etcd-1 first");
 }

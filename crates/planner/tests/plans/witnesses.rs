@@ -17,7 +17,8 @@ use etcd_planner::model::state::{
 };
 
 use super::ticking::{
-    ONE, Service, Sources, answer_of, crashed, no_leader, only, refused,
+    ONE, Service, Sources, answer_of, crashed_phase, no_leader, only_on,
+    refuse_connections,
 };
 use super::*;
 
@@ -34,14 +35,18 @@ fn with_auto_replacement() -> Service {
     service
 }
 
-fn silent(sources: &mut Sources) {
-    refused(sources);
-    sources.executor = None;
+fn is_fully_silent(sources: &mut Sources) {
+    refuse_connections(sources);
+    sources.executor_diagnostics = None;
 }
 
 fn serves_only_executor(sources: &mut Sources) {
-    refused(sources);
-    sources.executor.as_mut().unwrap().serving_for_ms = Some(600_000);
+    refuse_connections(sources);
+    sources
+        .executor_diagnostics
+        .as_mut()
+        .unwrap()
+        .serving_for_ms = Some(600_000);
 }
 
 fn set_task_state(service: &mut Service, pod: SlotName, state: TaskState) {
@@ -55,39 +60,45 @@ fn only_witnessed_downtime_leads_to_a_replacement() {
     let is_replaced = |pod, fault: fn(&mut Sources)| {
         let mut service = with_auto_replacement();
         (0..60).any(|_| {
-            service.pass(1, only(pod, fault));
+            service.run_for(1, only_on(pod, fault));
             service.slot(pod).is_to_be_replaced()
         })
     };
-    assert!(is_replaced(ONE, silent), "no peer has a link to it");
+    assert!(
+        is_replaced(ONE, is_fully_silent),
+        "no peer has a link to it"
+    );
     assert!(is_replaced(ONE, no_leader), "it takes no part in Raft");
-    assert!(!is_replaced(LEADER, silent), "the others follow it");
+    assert!(
+        !is_replaced(LEADER, is_fully_silent),
+        "the others follow it"
+    );
     assert!(!is_replaced(ONE, serves_only_executor));
 }
 
 #[test]
 fn an_operator_can_replace_a_member_whose_downtime_has_no_witness() {
     let mut service = with_auto_replacement();
-    service.pass(20, only(ONE, serves_only_executor));
+    service.run_for(20, only_on(ONE, serves_only_executor));
     let how = ReplaceOptions::default();
     replacement::validate(&assess(&service.model), ONE, how, ReplaceCause::Operator)
         .unwrap();
     service.apply(Command::ReplacePod { pod: ONE, how }.by("alice"));
-    service.pass(3, only(ONE, serves_only_executor));
-    assert_eq!(service.count("kill"), 1);
+    service.run_for(3, only_on(ONE, serves_only_executor));
+    assert_eq!(service.effect_count("kill"), 1);
 }
 
 #[test]
 fn time_without_a_majority_does_not_count() {
     let mut service = with_auto_replacement();
-    service.pass(100, |pod, sources| {
+    service.run_for(100, |pod, sources| {
         if pod != LEADER {
-            silent(sources);
+            is_fully_silent(sources);
         }
     });
-    service.pass(25, only(ONE, silent));
+    service.run_for(25, only_on(ONE, is_fully_silent));
     assert!(!service.slot(ONE).is_to_be_replaced());
-    service.pass(8, only(ONE, silent));
+    service.run_for(8, only_on(ONE, is_fully_silent));
     assert!(service.slot(ONE).is_to_be_replaced());
 }
 
@@ -95,13 +106,13 @@ fn time_without_a_majority_does_not_count() {
 fn a_member_whose_agent_returns_gets_time_to_answer_and_stays() {
     let mut service = with_auto_replacement();
     set_task_state(&mut service, ONE, TaskState::Unreachable);
-    service.pass(60, only(ONE, silent));
+    service.run_for(60, only_on(ONE, is_fully_silent));
     assert!(service.slot(ONE).is_to_be_replaced());
     set_task_state(&mut service, ONE, TaskState::Running);
-    service.pass(5, only(ONE, silent));
-    service.pass(20, |_, _| {});
+    service.run_for(5, only_on(ONE, is_fully_silent));
+    service.run_for(20, |_, _| {});
     assert!(!service.slot(ONE).is_to_be_replaced());
-    assert_eq!(service.count("kill"), 0);
+    assert_eq!(service.effect_count("kill"), 0);
 }
 
 #[test]
@@ -118,40 +129,40 @@ fn a_probe_that_spans_a_pause_is_discarded() {
     assert!(member_status::awaits_first_probe(&service.model, ONE));
 
     service.now = after.timestamp();
-    service.pass(1, |_, sources| sources.client_check = None);
+    service.run_for(1, |_, sources| sources.client_check = None);
     assert_eq!(service.faults(), [Code::SchedulerHost]);
-    service.pass(50, |_, _| {});
+    service.run_for(50, |_, _| {});
     assert_eq!(service.faults(), []);
 }
 
-fn pass_overloaded(service: &mut Service, seconds: u64) {
+fn run_overloaded_for(service: &mut Service, seconds: u64) {
     for _ in 0..seconds {
         service.observe(Observation::Overload);
         service.observe(Observation::ProbeDiscarded(ONE));
-        service.pass(1, only(ONE, |sources| sources.answer = None));
+        service.run_for(1, only_on(ONE, |sources| sources.answer = None));
     }
 }
 
 #[test]
 fn a_member_whose_probe_was_discarded_does_not_count_for_the_quorum() {
     let mut service = Service::healthy(3);
-    pass_overloaded(&mut service, 1);
+    run_overloaded_for(&mut service, 1);
     let pod = SlotName::of(2);
     service.apply(Command::RestartPod { pod }.by("alice"));
-    pass_overloaded(&mut service, 3);
-    assert_eq!(service.count("kill"), 0);
+    run_overloaded_for(&mut service, 3);
+    assert_eq!(service.effect_count("kill"), 0);
     assert_eq!(service.faults(), []);
-    service.pass(15, |_, _| {});
-    assert_ne!(service.count("kill"), 0);
+    service.run_for(15, |_, _| {});
+    assert_ne!(service.effect_count("kill"), 0);
 }
 
 #[test]
 fn a_long_overload_is_named_and_ends_the_proof_of_health() {
     let mut service = Service::healthy(3);
-    service.pass(15, |_, _| {});
-    pass_overloaded(&mut service, 2);
+    service.run_for(15, |_, _| {});
+    run_overloaded_for(&mut service, 2);
     assert!(service.model.seen(ONE).healthy_since().is_some());
-    pass_overloaded(&mut service, 15);
+    run_overloaded_for(&mut service, 15);
     assert_eq!(service.model.seen(ONE).healthy_since(), None);
     service.assert_next_step(Code::SchedulerHost, "Reduce the requests");
 }
@@ -162,13 +173,13 @@ fn an_open_stream_is_no_proof_of_life_if_requests_get_no_answer() {
     for leader_gets_answers in [true, false] {
         let mut service = with_auto_replacement();
         set_task_state(&mut service, ONE, TaskState::Unreachable);
-        service.pass(60, |pod, sources| {
+        service.run_for(60, |pod, sources| {
             if pod == ONE {
-                return silent(sources);
+                return is_fully_silent(sources);
             }
             sources.links.outgoing.insert(member_id(1), LinkState::Up);
             if pod == LEADER && !leader_gets_answers {
-                let diagnostics = sources.executor.as_mut().unwrap();
+                let diagnostics = sources.executor_diagnostics.as_mut().unwrap();
                 diagnostics.silent_peers.insert(member_id(1));
             }
         });
@@ -190,19 +201,27 @@ fn advises_stop(service: &Service) -> bool {
     })
 }
 
-fn advises_network(service: &Service) -> bool {
+fn advises_network_check(service: &Service) -> bool {
     let step = etcd_api::next_step::most_urgent(&service.conditions).unwrap();
     step.remedies[0].actions.contains(&Action::CheckNetwork)
 }
 
 fn answered_by_other_cluster(sources: &mut Sources) {
     answer_of(sources).cluster_id = ClusterId(99);
-    sources.executor.as_mut().unwrap().serving_for_ms = Some(600_000);
+    sources
+        .executor_diagnostics
+        .as_mut()
+        .unwrap()
+        .serving_for_ms = Some(600_000);
 }
 
 fn answered_by_other_member(sources: &mut Sources) {
     answer_of(sources).member_id = member_id(2);
-    sources.executor.as_mut().unwrap().serving_for_ms = Some(600_000);
+    sources
+        .executor_diagnostics
+        .as_mut()
+        .unwrap()
+        .serving_for_ms = Some(600_000);
 }
 
 #[test]
@@ -210,15 +229,15 @@ fn a_member_that_a_witness_sees_serve_gets_only_advice_about_the_network() {
     type Fault = fn(&mut Sources);
     let faults: [(SlotName, Fault); 4] = [
         (ONE, serves_only_executor),
-        (LEADER, silent),
+        (LEADER, is_fully_silent),
         (ONE, answered_by_other_cluster),
         (ONE, answered_by_other_member),
     ];
     for (pod, fault) in faults {
         let mut service = with_auto_replacement();
-        service.pass(90, only(pod, fault));
+        service.run_for(90, only_on(pod, fault));
         assert!(
-            advises_network(&service) && !advises_stop(&service),
+            advises_network_check(&service) && !advises_stop(&service),
             "{:#?}",
             service.conditions
         );
@@ -229,20 +248,24 @@ fn a_member_that_a_witness_sees_serve_gets_only_advice_about_the_network() {
 #[test]
 fn a_fault_of_the_member_keeps_its_remedies() {
     let faults: [fn(&mut Sources); 3] = [
-        silent,
+        is_fully_silent,
         |sources| {
             no_leader(sources);
-            sources.executor.as_mut().unwrap().serving_for_ms = Some(600_000);
+            sources
+                .executor_diagnostics
+                .as_mut()
+                .unwrap()
+                .serving_for_ms = Some(600_000);
         },
         // An answer from a different member does not show that this member is alive.
         |sources| {
             answer_of(sources).member_id = member_id(2);
-            sources.executor = None;
+            sources.executor_diagnostics = None;
         },
     ];
     for fault in faults {
         let mut service = Service::healthy(3);
-        service.pass(90, only(ONE, fault));
+        service.run_for(90, only_on(ONE, fault));
         assert!(advises_stop(&service), "{:#?}", service.conditions);
     }
 }
@@ -251,7 +274,7 @@ fn a_fault_of_the_member_keeps_its_remedies() {
 /// it.
 fn lose_return_route(pod: SlotName, sources: &mut Sources) {
     if pod == ONE {
-        silent(sources);
+        is_fully_silent(sources);
     } else {
         sources.links.outgoing.insert(member_id(1), LinkState::Up);
     }
@@ -261,9 +284,9 @@ fn lose_return_route(pod: SlotName, sources: &mut Sources) {
 fn a_member_that_its_peers_reach_is_not_given_up() {
     let mut service = with_auto_replacement();
     set_task_state(&mut service, ONE, TaskState::Unreachable);
-    service.pass(90, lose_return_route);
+    service.run_for(90, lose_return_route);
     assert!(
-        advises_network(&service) && !advises_stop(&service),
+        advises_network_check(&service) && !advises_stop(&service),
         "{:#?}",
         service.conditions
     );
@@ -272,14 +295,14 @@ fn a_member_that_its_peers_reach_is_not_given_up() {
 #[test]
 fn what_the_running_etcd_logs_comes_before_an_earlier_crash() {
     let mut service = Service::healthy(3);
-    service.pass(6, only(ONE, refused));
-    service.report(ONE, crashed(1));
-    service.report(ONE, etcd_launch::Phase::EtcdStarted);
-    service.pass(
+    service.run_for(6, only_on(ONE, refuse_connections));
+    service.report_phase(ONE, crashed_phase(1));
+    service.report_phase(ONE, etcd_launch::Phase::EtcdStarted);
+    service.run_for(
         45,
-        only(ONE, |sources| {
-            refused(sources);
-            let diagnostics = sources.executor.as_mut().unwrap();
+        only_on(ONE, |sources| {
+            refuse_connections(sources);
+            let diagnostics = sources.executor_diagnostics.as_mut().unwrap();
             diagnostics.repeated_error =
                 Some("db file is flocked by another process".into());
             diagnostics.awaits_database_lock = true;
@@ -297,13 +320,14 @@ fn what_the_running_etcd_logs_comes_before_an_earlier_crash() {
 #[test]
 fn an_outage_names_the_members_that_are_suspended() {
     let mut service = Service::healthy(3);
-    service.pass(40, |pod, sources| {
+    service.run_for(40, |pod, sources| {
         if pod == LEADER {
             return no_leader(sources);
         }
-        refused(sources);
+        refuse_connections(sources);
         sources.serves_executor = Some(false);
-        sources.executor.as_mut().unwrap().process = Some(ProcessState::Suspended);
+        sources.executor_diagnostics.as_mut().unwrap().process =
+            Some(ProcessState::Suspended);
     });
     service.assert_next_step(Code::NoQuorum, "the etcd process is suspended");
 }
@@ -315,10 +339,10 @@ fn an_agent_that_is_lost_again_and_again_is_one_lasting_fault() {
         let mut service = with_auto_replacement();
         for loss in 1..=4 {
             set_task_state(&mut service, ONE, TaskState::Unreachable);
-            service.pass(5, |_, _| {});
+            service.run_for(5, |_, _| {});
             set_task_state(&mut service, ONE, TaskState::Running);
             for second in 0..reachable_for {
-                service.pass(1, |_, _| {});
+                service.run_for(1, |_, _| {});
                 assert_eq!(
                     service.faults() == [Code::AgentUnreachable],
                     loss > 1 || second <= 20
@@ -327,7 +351,7 @@ fn an_agent_that_is_lost_again_and_again_is_one_lasting_fault() {
         }
         service.assert_next_step(Code::AgentUnreachable, "5051");
         assert!(!advises_stop(&service));
-        service.pass(50, |_, _| {});
+        service.run_for(50, |_, _| {});
         assert_eq!(service.faults(), []);
     }
 }
@@ -342,12 +366,12 @@ fn a_long_loss_does_not_interrupt_the_fault_of_an_agent() {
         {
             set_task_state(&mut service, ONE, state);
             for _ in 0..seconds {
-                service.pass(1, |_, _| {});
+                service.run_for(1, |_, _| {});
                 assert_eq!(service.faults(), [Code::AgentUnreachable], "{lost_for} s");
             }
         }
     }
-    service.pass(50, |_, _| {});
+    service.run_for(50, |_, _| {});
     assert_eq!(service.faults(), []);
 }
 
@@ -364,18 +388,18 @@ fn a_host_that_a_new_master_still_waits_for_is_neither_up_nor_down() {
     let mut service = with_auto_replacement();
     for _ in 0..4 {
         master_awaits_agent(&mut service, ONE);
-        service.pass(30, only(ONE, silent));
+        service.run_for(30, only_on(ONE, is_fully_silent));
     }
     assert!(!service.slot(ONE).is_to_be_replaced());
     // The master no longer answers, so its list of the agents that it waits for expires.
-    service.pass(100, only(ONE, silent));
+    service.run_for(100, only_on(ONE, is_fully_silent));
     assert!(service.slot(ONE).is_to_be_replaced());
 
     let mut service = with_auto_replacement();
     master_awaits_agent(&mut service, ONE);
     fail(&mut service.model, 0);
     fail(&mut service.model, 2);
-    service.pass(1, |_, sources| silent(sources));
+    service.run_for(1, |_, sources| is_fully_silent(sources));
     service.assert_next_step(Code::NoQuorum, "0 of 3 voters are up");
 }
 
@@ -383,31 +407,34 @@ fn a_host_that_a_new_master_still_waits_for_is_neither_up_nor_down() {
 fn status_says_why_the_timer_stands_still() {
     type Fault = fn(&mut Service);
     let faults: [(Fault, Option<&str>); 7] = [
-        (|service| _ = service.pass(20, only(ONE, silent)), None),
         (
-            |service| _ = service.pass(20, only(ONE, serves_only_executor)),
+            |service| _ = service.run_for(20, only_on(ONE, is_fully_silent)),
+            None,
+        ),
+        (
+            |service| _ = service.run_for(20, only_on(ONE, serves_only_executor)),
             Some("its executor sees"),
         ),
         (
-            |service| _ = service.pass(20, only(LEADER, silent)),
+            |service| _ = service.run_for(20, only_on(LEADER, is_fully_silent)),
             Some("as their leader"),
         ),
         (
             |service| {
                 set_task_state(service, ONE, TaskState::Unreachable);
-                service.pass(20, lose_return_route);
+                service.run_for(20, lose_return_route);
             },
             Some("still reach it"),
         ),
         (
             |service| {
                 master_awaits_agent(service, ONE);
-                service.pass(20, only(ONE, silent));
+                service.run_for(20, only_on(ONE, is_fully_silent));
             },
             Some("still waits for its agent"),
         ),
         (
-            |service| _ = service.pass(20, |_, sources| no_leader(sources)),
+            |service| _ = service.run_for(20, |_, sources| no_leader(sources)),
             Some("no majority"),
         ),
         (
@@ -417,7 +444,7 @@ fn status_says_why_the_timer_stands_still() {
                     part: PlanPart::plan(PlanName::Recovery),
                     by: "alice".to_owned(),
                 }));
-                service.pass(60, only(ONE, silent));
+                service.run_for(60, only_on(ONE, is_fully_silent));
             },
             Some("plan resume recovery"),
         ),
@@ -449,7 +476,7 @@ fn request_maintenance(service: &mut Service, keep_revisions: Option<u64>) {
 fn a_full_database_gives_up_no_member_that_serves() {
     let mut service = Service::healthy(3);
     request_maintenance(&mut service, Some(0));
-    service.pass(40, |pod, sources| {
+    service.run_for(40, |pod, sources| {
         if pod == ONE {
             return serves_only_executor(sources);
         }
@@ -475,8 +502,8 @@ fn a_long_defragmentation_of_the_only_voter_has_a_next_step() {
         at: service.now,
         size_before: 1 << 30,
     };
-    service.pass(40, |_, sources| {
-        refused(sources);
+    service.run_for(40, |_, sources| {
+        refuse_connections(sources);
         sources.serves_executor = Some(false);
     });
     service.assert_next_step(Code::MemberChanging, "still defragments");
@@ -486,10 +513,10 @@ fn a_long_defragmentation_of_the_only_voter_has_a_next_step() {
 #[test]
 fn a_leader_that_hangs_keeps_its_remedies() {
     let mut service = Service::healthy(3);
-    service.pass(
+    service.run_for(
         90,
-        only(LEADER, |sources| {
-            refused(sources);
+        only_on(LEADER, |sources| {
+            refuse_connections(sources);
             sources.serves_executor = Some(false);
         }),
     );
@@ -504,7 +531,7 @@ fn a_host_can_be_given_up_while_the_leader_cannot_report_a_frozen_peer() {
         uri: None,
     });
     set_task_state(&mut service, ONE, TaskState::Unreachable);
-    service.pass(90, lose_return_route);
+    service.run_for(90, lose_return_route);
     assert!(advises_stop(&service), "{:#?}", service.conditions);
     assert!(!service.slot(ONE).is_to_be_replaced());
 }
@@ -519,19 +546,19 @@ fn a_host_that_stays_away_is_not_lost_again_and_again() {
     };
     let mut service = Service::healthy(1);
     set_task_state(&mut service, LEADER, TaskState::Unreachable);
-    service.pass(20, |_, sources| silent(sources));
+    service.run_for(20, |_, sources| is_fully_silent(sources));
     let task = service.model.seen_mut(LEADER).unwrap().task.take();
-    service.pass(2, |_, sources| silent(sources));
+    service.run_for(2, |_, sources| is_fully_silent(sources));
     service.model.update_seen(LEADER, |seen| seen.task = task);
-    service.pass(2, |_, sources| silent(sources));
+    service.run_for(2, |_, sources| is_fully_silent(sources));
     assert!(!keeps_losing(&service));
 
     set_task_state(&mut service, LEADER, TaskState::Running);
-    service.pass(10, |_, _| {});
+    service.run_for(10, |_, _| {});
     set_task_state(&mut service, LEADER, TaskState::Unreachable);
-    service.pass(10, |_, sources| silent(sources));
+    service.run_for(10, |_, sources| is_fully_silent(sources));
     assert!(keeps_losing(&service));
-    service.pass(60, |_, sources| silent(sources));
+    service.run_for(60, |_, sources| is_fully_silent(sources));
     assert!(!keeps_losing(&service));
 }
 
@@ -540,40 +567,45 @@ fn earlier_losses_of_its_agent_do_not_hide_a_fault_of_the_member() {
     let mut service = Service::healthy(3);
     for _ in 0..2 {
         set_task_state(&mut service, ONE, TaskState::Unreachable);
-        service.pass(5, |_, _| {});
+        service.run_for(5, |_, _| {});
         set_task_state(&mut service, ONE, TaskState::Running);
-        service.pass(15, |_, _| {});
+        service.run_for(15, |_, _| {});
     }
-    service.pass(35, only(ONE, silent));
+    service.run_for(35, only_on(ONE, is_fully_silent));
     service.assert_next_step(Code::Degraded, "pod restart");
 }
 
 #[test]
 fn a_suspended_process_does_not_serve_its_executor() {
     let mut service = with_auto_replacement();
-    service.pass(
+    service.run_for(
         60,
-        only(ONE, |sources| {
+        only_on(ONE, |sources| {
             answered_by_other_member(sources);
             sources.serves_executor = Some(true);
-            sources.executor.as_mut().unwrap().process = Some(ProcessState::Suspended);
+            sources.executor_diagnostics.as_mut().unwrap().process =
+                Some(ProcessState::Suspended);
         }),
     );
-    assert!(service.slot(ONE).is_to_be_replaced() || service.count("kill") > 0);
+    assert!(service.slot(ONE).is_to_be_replaced() || service.effect_count("kill") > 0);
 }
 
 #[test]
 fn earlier_gaps_are_no_reason_to_replace_a_member_that_only_the_scheduler_misses() {
     let mut service = Service::healthy(3);
     for _ in 0..2 {
-        service.pass(6, only(ONE, silent));
-        service.pass(4, |_, _| {});
+        service.run_for(6, only_on(ONE, is_fully_silent));
+        service.run_for(4, |_, _| {});
     }
-    service.pass(
+    service.run_for(
         20,
-        only(ONE, |sources| {
-            refused(sources);
-            sources.executor.as_mut().unwrap().serving_for_ms = Some(3_000);
+        only_on(ONE, |sources| {
+            refuse_connections(sources);
+            sources
+                .executor_diagnostics
+                .as_mut()
+                .unwrap()
+                .serving_for_ms = Some(3_000);
         }),
     );
     assert!(service.faults().contains(&Code::Flapping));
@@ -584,7 +616,7 @@ fn earlier_gaps_are_no_reason_to_replace_a_member_that_only_the_scheduler_misses
 fn a_lack_of_file_descriptors_decides_the_next_step() {
     for (used, is_the_cause) in [(12, true), (10, false)] {
         let mut service = Service::healthy(3);
-        service.pass(60, only(ONE, no_leader));
+        service.run_for(60, only_on(ONE, no_leader));
         let report = etcd_launch::RoomReport {
             format: etcd_launch::FORMAT,
             pod: ONE,
@@ -601,13 +633,13 @@ fn a_lack_of_file_descriptors_decides_the_next_step() {
             }),
         };
         service.apply(Event::RoomTold(report));
-        service.pass(1, only(ONE, no_leader));
+        service.run_for(1, only_on(ONE, no_leader));
         let step = etcd_api::next_step::most_urgent(&service.conditions).unwrap();
         assert_eq!(
             step.remedies[0].text.contains("LimitNOFILE"),
             is_the_cause,
             "{step:?}"
         );
-        assert_eq!(advises_network(&service), !is_the_cause);
+        assert_eq!(advises_network_check(&service), !is_the_cause);
     }
 }

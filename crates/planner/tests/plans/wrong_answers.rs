@@ -12,7 +12,7 @@ use super::*;
 /// the highest member ID.
 const TWO: SlotName = SlotName::of(2);
 
-fn stranger() -> MemberSeen {
+fn unknown_member() -> MemberSeen {
     MemberSeen {
         member_id: MemberId(0xf00),
         ..member_seen(9)
@@ -21,7 +21,7 @@ fn stranger() -> MemberSeen {
 
 /// Returns a healthy service whose launches record their member IDs. Without these, the planner
 /// would never stop a task for belonging to a former member.
-fn healthy() -> Service {
+fn healthy_with_member_ids() -> Service {
     let mut service = Service::healthy(3);
     for slot in service.model.state.edit_slots().values_mut() {
         slot.edit_launch().as_mut().unwrap().member_id = slot.membership().member_id();
@@ -29,25 +29,28 @@ fn healthy() -> Service {
     service
 }
 
-fn voters(service: &Service) -> usize {
+fn persisted_voter_count(service: &Service) -> usize {
     quorum::voter_count(&service.model.state)
 }
 
 #[test]
 fn a_list_that_lacks_members_who_serve_stops_nobody() {
     for (list, is_reported) in [
-        (vec![stranger()], true),
+        (vec![unknown_member()], true),
         (vec![member_seen(2)], true),
         (vec![member_seen(0), member_seen(2)], false),
         (vec![], false),
     ] {
-        let mut service = healthy();
-        service.pass(
+        let mut service = healthy_with_member_ids();
+        service.run_for(
             30,
-            only(TWO, |sources| answer_of(sources).members.clone_from(&list)),
+            only_on(TWO, |sources| answer_of(sources).members.clone_from(&list)),
         );
         assert_eq!(
-            (voters(&service), service.count("kill")),
+            (
+                persisted_voter_count(&service),
+                service.effect_count("kill")
+            ),
             (3, 0),
             "{list:?}"
         );
@@ -56,59 +59,71 @@ fn a_list_that_lacks_members_who_serve_stops_nobody() {
             is_reported,
             "{list:?}"
         );
-        assert_eq!(service.pass(1, |_, _| {}), Verdict::Healthy);
+        assert_eq!(service.run_for(1, |_, _| {}), Verdict::Healthy);
     }
 }
 
 #[test]
 fn a_majority_is_taken_for_removed_only_when_its_executors_agree() {
-    let mut service = healthy();
+    let mut service = healthy_with_member_ids();
     let removed = |serves_executor| {
         move |pod, sources: &mut Sources| {
             if pod == TWO {
                 answer_of(sources).members = vec![member_seen(2)];
             } else {
-                refused(sources);
+                refuse_connections(sources);
                 sources.serves_executor = serves_executor;
             }
         }
     };
     for serves_executor in [None, Some(true)] {
-        service.pass(30, removed(serves_executor));
-        assert_eq!((voters(&service), service.count("kill")), (3, 0));
+        service.run_for(30, removed(serves_executor));
+        assert_eq!(
+            (
+                persisted_voter_count(&service),
+                service.effect_count("kill")
+            ),
+            (3, 0)
+        );
         assert!(service.faults().contains(&Code::MemberListDisputed));
     }
-    service.pass(1, removed(Some(false)));
-    assert_eq!((voters(&service), service.count("kill")), (1, 2));
+    service.run_for(1, removed(Some(false)));
+    assert_eq!(
+        (
+            persisted_voter_count(&service),
+            service.effect_count("kill")
+        ),
+        (1, 2)
+    );
 }
 
 #[test]
 fn a_member_that_is_down_is_taken_for_removed_at_the_second_answer() {
-    let mut service = healthy();
-    service.pass(3, only(ONE, refused));
+    let mut service = healthy_with_member_ids();
+    service.run_for(3, only_on(ONE, refuse_connections));
     let unlisted = |pod, sources: &mut Sources| match pod {
-        ONE => refused(sources),
+        ONE => refuse_connections(sources),
         TWO => answer_of(sources).members = vec![member_seen(0), member_seen(2)],
         _ => {}
     };
-    service.pass(1, unlisted);
-    assert_eq!(voters(&service), 3);
-    service.pass(1, unlisted);
-    assert_eq!(voters(&service), 2);
+    service.run_for(1, unlisted);
+    assert_eq!(persisted_voter_count(&service), 3);
+    service.run_for(1, unlisted);
+    assert_eq!(persisted_voter_count(&service), 2);
 }
 
 #[test]
 fn another_cluster_at_a_members_address_is_reported_and_not_believed() {
-    let mut service = healthy();
+    let mut service = healthy_with_member_ids();
     service.model.target.replace_after_ms = Some(10_000);
     let leader = quorum::leader(&service.model);
-    service.pass(
+    service.run_for(
         40,
-        only(ONE, |sources| {
+        only_on(ONE, |sources| {
             sources.serves_executor = Some(true);
             let answer = answer_of(sources);
             (answer.cluster_id, answer.member_id) =
-                (ClusterId(0xbad), stranger().member_id);
+                (ClusterId(0xbad), unknown_member().member_id);
             (answer.leader, answer.raft_term, answer.linearizable) =
                 (Some(answer.member_id), 99, false);
             answer.errors = vec!["memberID:3840 alarm:CORRUPT ".into()];

@@ -19,7 +19,7 @@ mod effects;
 
 /// The environment variable that names the file to which each run appends its digest. If it is
 /// unset, no digest is computed.
-const FILE_VARIABLE: &str = "ETCD_SIMULATION_DIGESTS";
+const DIGEST_FILE_ENV_VAR: &str = "ETCD_SIMULATION_DIGESTS";
 
 thread_local! {
     /// The name of the suite that this thread runs.
@@ -48,7 +48,7 @@ pub(crate) struct Digest {
 
 impl Digest {
     pub(crate) fn if_requested(prints_text: bool) -> Option<Self> {
-        std::env::var_os(FILE_VARIABLE)?;
+        std::env::var_os(DIGEST_FILE_ENV_VAR)?;
         Some(Digest {
             hasher: Hasher(0xcbf2_9ce4_8422_2325),
             prints_text,
@@ -88,7 +88,9 @@ impl Digest {
     /// Adds the health verdict and the conditions with their remedies, in the order and format of
     /// the API.
     pub(crate) fn add_status(&mut self, tick: u64, conditions: &[Condition]) {
-        let json = serde_json::to_string(&(Verdict::of(conditions), conditions)).unwrap();
+        let json =
+            serde_json::to_string(&(Verdict::from_conditions(conditions), conditions))
+                .unwrap();
         self.add_line(format_args!("{tick} status: {json}"));
     }
 
@@ -148,7 +150,7 @@ impl Digest {
             self.seconds_without_quorum,
             self.commands
         );
-        let path = std::env::var_os(FILE_VARIABLE).unwrap();
+        let path = std::env::var_os(DIGEST_FILE_ENV_VAR).unwrap();
         let file = File::options().create(true).append(true).open(path);
         // Write the line with a single call, because other suites append to the file at the same
         // time.

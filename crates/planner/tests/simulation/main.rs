@@ -400,10 +400,10 @@ suites! {
 
     /// Volumes vanish and return, and data is damaged, deleted or read-only, on one host or on most.
     volumes_fail [60]: |seed| service(by_seed(seed / 2, &[3, 3, 5, 1]), by_seed(seed / 8, &[0, 1])),
-        Faults { hidden: 50, kinds: &HiddenFault::OF_VOLUMES, ..at_times(seed, faults(200, 60, 60)) };
+        Faults { hidden: 50, kinds: &HiddenFault::VOLUME_FAULTS, ..at_times(seed, faults(200, 60, 60)) };
     /// Links fail in one direction or both, processes hang, and members are added and removed by hand.
     members_do_not_meet [60]: |seed| service(by_seed(seed / 2, &[3, 3, 5, 1]), 1),
-        Faults { hidden: 40, kinds: &HiddenFault::OF_MEMBERS, ..at_times(seed, faults(200, 60, 60)) };
+        Faults { hidden: 40, kinds: &HiddenFault::MEMBER_FAULTS, ..at_times(seed, faults(200, 60, 60)) };
     all_hidden_faults_at_once [60]: |seed| service(by_seed(seed, &[3, 3, 5]), 1),
         Faults { hidden: 30, kinds: &HiddenFault::ALL, stalls: 80, deaths: by_seed(seed / 3, &[0, 1]),
             ..faults(250, 60, 60) };
@@ -418,7 +418,7 @@ suites! {
         Faults { hidden: 25, kinds: &[HiddenFault::Unmounted], restores: 30, ..in_peace(300) };
     /// Certificates expire, a flag locks a member out, and a new member's peer port is closed.
     settings_keep_members_out [60]: |seed| service(by_seed(seed / 2, &[3, 3, 5]), 2),
-        Faults { hidden: 60, kinds: &HiddenFault::OF_SETTINGS, ..at_times(seed, faults(250, 60, 60)) };
+        Faults { hidden: 60, kinds: &HiddenFault::CONFIGURATION_FAULTS, ..at_times(seed, faults(250, 60, 60)) };
     /// The switch stops with a quorum.
     peer_ports_reject_the_new_scheme [40]: |seed| service(by_seed(seed, &[3, 3, 5]), 0),
         Faults { blocked_schemes: true, ..in_peace(500) };
@@ -611,7 +611,7 @@ fn a_year_in_a_data_centre() {
             zoned: true,
             ..service(3, 3)
         };
-        let live = |world: &mut World| world.live_a_year().map(|()| Ending::Well);
+        let live = |world: &mut World| world.simulate_year().map(|()| Ending::Well);
         explained(seed, World::new(seed, service, in_peace(0)), live)
     });
 }
@@ -629,7 +629,7 @@ fn permanent_faults_end_with_the_remedies() {
             };
             let world = World::new(seed, service(by_seed(seed, &[3, 5]), 2), faults);
             explained(seed, world, |world| {
-                world.outlive_permanent_faults().map(|()| Ending::Well)
+                world.run_permanent_fault_scenario().map(|()| Ending::Well)
             })
         },
     );
@@ -643,7 +643,7 @@ fn repeated_gaps_are_a_fault() {
             ..service(by_seed(seed, &[3, 3, 5]), 1)
         };
         explained(seed, World::new(seed, service, Faults::NONE), |world| {
-            world.flap().map(|()| Ending::Well)
+            world.run_flapping_scenario().map(|()| Ending::Well)
         })
     });
 }
@@ -653,7 +653,7 @@ fn one_election_raises_no_alarm() {
     check_seeds("one_election_raises_no_alarm", seeds(100), |seed| {
         let world = World::new(seed, service(by_seed(seed, &[3, 5]), 0), Faults::NONE);
         explained(seed, world, |world| {
-            world.elect_once().map(|()| Ending::Well)
+            world.run_single_election_scenario().map(|()| Ending::Well)
         })
     });
 }
@@ -664,19 +664,19 @@ fn every_operation_with_a_host_away() {
         "every_operation_with_a_host_away",
         seeds(HostAwayCase::COUNT),
         |seed| {
-            let row = HostAwayCase::of(seed);
+            let row = HostAwayCase::from_seed(seed);
             let new_world = || {
                 // No other fault is injected, but the operator follows `status`.
                 let faults = Faults {
                     hidden: 1,
                     ..in_peace(0)
                 };
-                let (members, spare_agents) = row.size();
+                let (members, spare_agents) = row.members_and_spare_agents();
                 World::new(seed, service(members, spare_agents), faults)
             };
             explained(seed, new_world(), |world| {
                 new_world()
-                    .phases(row)
+                    .phase_start_ticks(row)
                     .and_then(|phases| world.operate_with_host_away(row, &phases))
                     .map(|()| Ending::Well)
                     .map_err(|error| format!("{row:?}: {error}"))
@@ -701,8 +701,8 @@ fn lies_cost_no_quorum_member_or_volume() {
         explained(seed, new_world(), |world| {
             let undisturbed = new_world().run_with_lies(seed, &Default::default())?;
             let lie = by_seed(seed / 2, &Lie::ALL);
-            let cost =
-                world.run_with_lies(seed, &World::lies(seed, lie, undisturbed.ticks));
+            let cost = world
+                .run_with_lies(seed, &World::lie_schedule(seed, lie, undisturbed.ticks));
             cost.and_then(|cost| cost.validate(&undisturbed))
                 .map(|()| Ending::Well)
                 .map_err(|error| format!("{lie:?}: {error}"))
@@ -751,7 +751,7 @@ fn rollouts_are_predicted() {
                 .by("alice"),
                 world.now,
             );
-            let predicted = rollout::predict(&world.model).members;
+            let predicted = rollout::preview_offline(&world.model).members;
             let observed = world.roll_out()?;
             let rounds = predicted
                 .iter()
@@ -796,7 +796,7 @@ fn each_update_does_what_its_preview_says() {
         "each_update_does_what_its_preview_says",
         seeds(100),
         |seed| {
-            let case = world::update_previews::Case::of(seed);
+            let case = world::update_previews::Case::from_seed(seed);
             let service = service(case.members, case.spare_agents);
             explained(seed, World::new(seed, service, Faults::NONE), |world| {
                 world.compare_previews(&case).map(|()| Ending::Well)
@@ -830,7 +830,7 @@ fn each_pair_of_changes_ends() {
         };
         explained(seed, World::new(seed, service, Faults::NONE), |world| {
             world
-                .overlap(changes, host_dies)
+                .run_overlapping_changes(changes, host_dies)
                 .map(|()| Ending::Well)
                 .map_err(|error| format!("{changes:?}: {error}"))
         })
@@ -846,7 +846,7 @@ fn only_the_canary_runs_unapproved_options() {
             explained(
                 seed,
                 World::new(seed, service(3, 3), Faults::NONE),
-                |world| world.disturb_canary().map(|()| Ending::Well),
+                |world| world.run_canary_scenario().map(|()| Ending::Well),
             )
         },
     );
@@ -876,7 +876,9 @@ fn a_stopped_state_that_is_out_of_date_kills_no_member() {
             let world =
                 World::new(seed, service(by_seed(seed, &[3, 1, 5]), 0), Faults::NONE);
             explained(seed, world, |world| {
-                world.put_back_stopped_state().map(|()| Ending::Well)
+                world
+                    .run_with_outdated_stopped_state()
+                    .map(|()| Ending::Well)
             })
         },
     );
@@ -900,7 +902,7 @@ fn a_restart_ends_before_its_member_moves() {
 #[test]
 fn each_replacement_follows_its_preview() {
     check_seeds("each_replacement_follows_its_preview", seeds(300), |seed| {
-        let case = world::ReplacementCase::of_seed(seed);
+        let case = world::ReplacementCase::from_seed(seed);
         let service = service(case.members, case.spare_agents());
         explained(seed, World::new(seed, service, Faults::NONE), |world| {
             world
@@ -924,7 +926,7 @@ fn each_command_is_previewed_beside_each_other() {
             let service = service(members, 2 + 2 * count(world::CommandKind::Grow));
             explained(seed, World::new(seed, service, Faults::NONE), |world| {
                 world
-                    .preview_beside(pair)
+                    .compare_overlap_preview(pair)
                     .map(|()| Ending::Well)
                     .map_err(|error| format!("{pair:?}: {error}"))
             })
@@ -959,7 +961,7 @@ fn a_disturbed_view_costs_no_member() {
         let fault = by_seed(seed, &ViewFault::ALL);
         explained(seed, world, |world| {
             world
-                .outlast_view_fault(fault)
+                .run_view_fault_scenario(fault)
                 .map(|()| Ending::Well)
                 .map_err(|error| format!("{fault:?}: {error}"))
         })

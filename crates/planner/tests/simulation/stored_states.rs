@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::world::earlier_release::{self, Sample, world_of};
+use crate::world::earlier_release::{self, Sample, world_from_sample};
 use crate::world::earlier_restores;
 use crate::{Ending, Service, run_world, service};
 
@@ -22,7 +22,7 @@ fn parse<Sample: DeserializeOwned>(line: &str) -> Sample {
     let targets = [(id, Target::deserialize(&sample["target"]).unwrap())].into();
     let state = migration::convert(
         &sample["record"],
-        migration::Entries::default(),
+        migration::SeparateEntries::default(),
         &targets,
         None,
     )
@@ -42,8 +42,10 @@ fn samples() -> impl Iterator<Item = Sample> {
 fn each_goes_on_to_its_end() {
     assert_eq!(samples().count(), 15);
     for (sample, seed) in samples().zip(100..) {
-        let (procedure, mut world) =
-            (sample.amid.as_str(), world_of(&sample, seed, service(3, 2)));
+        let (procedure, mut world) = (
+            sample.amid.as_str(),
+            world_from_sample(&sample, seed, service(3, 2)),
+        );
         let ending =
             run_world(&mut world, 0).unwrap_or_else(|why| panic!("{procedure}: {why}"));
         assert!(ending == Ending::Well, "{procedure}");
@@ -86,7 +88,7 @@ fn a_restore_of_the_previous_release_finishes_from_each_stage() {
         .zip(200..)
     {
         let procedure = &sample.amid;
-        let mut world = earlier_restores::world_of(&sample, seed, service(3, 2));
+        let mut world = earlier_restores::world_from_sample(&sample, seed, service(3, 2));
         let ending =
             run_world(&mut world, 0).unwrap_or_else(|why| panic!("{procedure}: {why}"));
         assert!(ending == Ending::Well, "{procedure}");
@@ -112,7 +114,7 @@ fn each_procedure_of_1_7_0_finishes_from_each_state() {
             agents: sample.agents.unwrap(),
             ..service(sample.target.members, 0)
         };
-        let mut world = earlier_restores::world_of(&sample, seed, service);
+        let mut world = earlier_restores::world_from_sample(&sample, seed, service);
         match run_world(&mut world, 0) {
             Ok(Ending::Well) => {
                 assert_eq!(world.is_uninstalled(), sample.state.uninstall().is_some())

@@ -346,25 +346,25 @@ pub(crate) struct World {
     broken: Option<String>,
     /// Results that come at their ticks.
     later: Vec<(u64, Event)>,
-    delayed: delays::Queue,
+    delayed: delays::DelayedEffects,
     /// A cluster may form before such a kill arrives, which the planner could not know.
     killed_without_cluster: BTreeSet<TaskId>,
     operator: operator::Operator,
-    shut_out: shut_out::ShutOut,
+    shut_out: shut_out::SchedulerLockout,
     restores: restores::Restores,
-    saves: saves::Saves,
-    evidence: operations::Evidence,
+    saves: saves::RetainedVolumeBackups,
+    evidence: operations::OperationEvidence,
     store: store::Store,
     hidden: hidden_faults::HiddenFaults,
     reader: status::StatusReader,
     permanent: permanent_faults::PermanentFaults,
-    refusing: Option<refused_operations::Refusing>,
+    refusing: Option<refused_operations::RefusingMaster>,
     standstill: deadlines::Standstill,
-    sound: sound_members::SoundMembers,
+    sound: sound_members::HealthyMembers,
     sources: sources::Sources,
     symptoms: symptoms::Symptoms,
     liar: lies::Liar,
-    view: disturbed_view::View,
+    view: disturbed_view::ViewDisturbances,
     updates: updates::Updates,
     lineage: lineage::Lineage,
     last_copies: last_copies::LastCopies,
@@ -499,24 +499,24 @@ impl CycleRuntime for World {
     }
 
     async fn store(&mut self, decision: &Decision) -> Result<(), Stop> {
-        self.check(decision)?;
+        self.check_decision(decision)?;
         if self.faults.planned_until > 0 || self.codes.is_some() || self.digest.is_some()
         {
-            self.reasons = Some(SchedulerFacts::after(decision));
+            self.reasons = Some(SchedulerFacts::from_decision(decision));
         }
-        desired_state::check(&self.model, &decision.state)?;
+        desired_state::check_requests_preserved(&self.model, &decision.state)?;
         let command = self.taken_command.take();
         self.check_paused(&decision.state, command.as_ref())?;
         self.may_crash()?;
         let state = self.model.in_calendar_time(&decision.state);
         if self.stored != *state {
-            self.check_choices(&state)?;
-            self.check_results(&state)?;
-            self.note_replaced(&state);
+            self.check_learner_and_rollback_choices(&state)?;
+            self.check_operation_results(&state)?;
+            self.record_replaced_cluster(&state);
             self.stored = state.into_owned();
-            self.check_written()?;
+            self.check_state_serialization()?;
         }
-        self.check_stored()?;
+        self.check_persisted_state()?;
         if let Some(command) = command {
             self.note_taken(&command);
         }
@@ -536,7 +536,7 @@ impl CycleRuntime for World {
         if let Some(digest) = &mut self.digest {
             digest.add_effect(self.tick, &effect);
         }
-        self.send(id, effect)
+        self.send_effect(id, effect)
     }
 }
 
@@ -573,7 +573,7 @@ impl World {
         let mut chance = Chance::new(seed);
         let only_obeys = faults.follows_status();
         let obeys = only_obeys || faults.shut_outs > 0 || faults.power_cuts > 0;
-        let mut shut_out = shut_out::ShutOut::default();
+        let mut shut_out = shut_out::SchedulerLockout::default();
         shut_out.restores_hastily = faults.shut_outs > 0;
         let agents = (0..service.agents)
             .map(|number| Agent {
@@ -633,24 +633,24 @@ impl World {
             destroyed_data: None,
             broken: None,
             later: Vec::new(),
-            delayed: delays::Queue::new(),
+            delayed: delays::DelayedEffects::new(),
             killed_without_cluster: BTreeSet::new(),
             operator: operator::Operator::default(),
             shut_out,
             restores: restores::Restores::default(),
-            saves: saves::Saves::default(),
-            evidence: operations::Evidence::default(),
+            saves: saves::RetainedVolumeBackups::default(),
+            evidence: operations::OperationEvidence::default(),
             store: store::Store::default(),
             hidden: hidden_faults::HiddenFaults::default(),
             reader: status::StatusReader::default(),
             permanent: permanent_faults::PermanentFaults::default(),
             refusing: None,
             standstill: deadlines::Standstill::default(),
-            sound: sound_members::SoundMembers::default(),
+            sound: sound_members::HealthyMembers::default(),
             sources: sources::Sources::default(),
             symptoms: symptoms::Symptoms::default(),
             liar: lies::Liar::default(),
-            view: disturbed_view::View::default(),
+            view: disturbed_view::ViewDisturbances::default(),
             updates: updates::Updates::default(),
             lineage: lineage::Lineage::default(),
             last_copies: last_copies::LastCopies::default(),
@@ -708,9 +708,9 @@ impl World {
         }
         if self.faulty()
             && self.faults.power_cuts > 0
-            && self.chance.once_in(power_cuts::CUT_ONCE_IN)
+            && self.chance.once_in(power_cuts::POWER_CUT_ONCE_IN)
         {
-            self.cut_the_power();
+            self.inject_power_cut();
         }
         self.inject_hidden_faults();
         self.deliver_delayed_effects()?;
@@ -743,11 +743,11 @@ impl World {
         }
         self.probe();
         self.tell_room();
-        self.remind_of_volumes();
+        self.resend_volume_reports();
         self.see_certificates();
         self.inbox.push(Event::Tick);
         self.tell_results();
-        self.take_backups();
+        self.take_scheduled_backups();
         self.list_backups();
         self.saves_step();
         self.store_step();
@@ -767,7 +767,7 @@ impl World {
         self.check_trials()?;
         self.check_saves()?;
         self.track_symptoms();
-        self.check_sound_members()?;
+        self.check_healthy_members_not_blamed()?;
         self.check_faults()?;
         self.check_status()
     }
@@ -776,7 +776,7 @@ impl World {
     fn observe(&mut self, observation: Observation) {
         let now = MonotonicTime::new(self.now, Duration::ZERO);
         self.model
-            .set_calendar(self.now, self.liar.calendar(self.now));
+            .set_calendar(self.now, self.liar.wall_clock_time(self.now));
         self.model.observe(observation, now, now);
     }
 
@@ -805,7 +805,7 @@ impl World {
                 Ok(()) => {}
             }
             if let Some(reasons) = self.reasons.take() {
-                self.check_pass(&reasons)?;
+                self.check_planner_pass(&reasons)?;
             }
         }
         Err("the scheduler is spinning: 200 events in one second".into())
@@ -827,7 +827,7 @@ impl World {
                     continue;
                 }
             };
-            let Some(event) = self.transmit(event) else {
+            let Some(event) = self.transmit_event(event) else {
                 continue;
             };
             if self.wants_an_etcd_that_is_refused(&event) || self.is_refused_now(&event) {
@@ -844,7 +844,7 @@ impl World {
                 }),
                 Event::TaskStatus(status) => {
                     statuses.push(status.clone());
-                    self.note_read_only(status);
+                    self.record_read_only_report(status);
                     None
                 }
                 _ => None,
@@ -920,7 +920,7 @@ impl World {
             self.stored.clone(),
         );
         self.is_scheduler_new = true;
-        self.resume_saves();
+        self.drop_unverified_uploads();
         self.store.forget_listings();
         self.inbox.clear();
         self.later.clear();

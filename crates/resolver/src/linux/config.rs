@@ -13,32 +13,32 @@ const DNS_PORT: u16 = 53;
 pub(crate) struct Config {
     hosts_file: String,
     pub(super) servers: Vec<SocketAddr>,
-    pub(super) search: Vec<String>,
+    pub(super) search_domains: Vec<String>,
     ndots: usize,
     pub(super) transport: Transport,
 }
 
 impl Config {
     pub(crate) fn read() -> Self {
-        let hostname = read("/proc/sys/kernel/hostname");
+        let hostname = read_or_empty("/proc/sys/kernel/hostname");
         let (_, domain) = hostname.split_once('.').unwrap_or_default();
         let variable = |name| std::env::var(name).unwrap_or_default();
         // Later lines override earlier ones: `resolv.conf` overrides the host's own domain, and the
         // environment variables override both.
         let settings = format!(
             "domain {domain}\n{}\nsearch {}\noptions {}",
-            read("/etc/resolv.conf"),
+            read_or_empty("/etc/resolv.conf"),
             variable("LOCALDOMAIN"),
             variable("RES_OPTIONS")
         );
-        Self::parse(&read("/etc/hosts"), &settings)
+        Self::parse(&read_or_empty("/etc/hosts"), &settings)
     }
 
     pub(super) fn parse(hosts_file: &str, resolv_conf: &str) -> Self {
         let mut config = Config {
             hosts_file: hosts_file.to_owned(),
             servers: Vec::new(),
-            search: Vec::new(),
+            search_domains: Vec::new(),
             ndots: 1,
             transport: Transport::Udp,
         };
@@ -48,7 +48,8 @@ impl Config {
                     config.servers.extend(parse_server(address))
                 }
                 ["domain" | "search", domains @ ..] if !domains.is_empty() => {
-                    config.search = domains.iter().map(ToString::to_string).collect();
+                    config.search_domains =
+                        domains.iter().map(ToString::to_string).collect();
                 }
                 ["options", options @ ..] => {
                     let mut ndots = options
@@ -90,8 +91,8 @@ impl Config {
 
     /// Returns the fully qualified names to query for `host`, in the order that the search domains
     /// and `ndots` prescribe.
-    pub(super) fn candidates(&self, host: &str) -> Vec<Name> {
-        let domains = self.search.iter().filter(|_| !host.ends_with('.'));
+    pub(super) fn candidate_names(&self, host: &str) -> Vec<Name> {
+        let domains = self.search_domains.iter().filter(|_| !host.ends_with('.'));
         let mut names: Vec<String> = domains
             .map(|domain| format!("{host}.{}", domain.trim_start_matches('.')))
             .collect();
@@ -108,7 +109,7 @@ impl Config {
 }
 
 /// Returns the content of a file, or an empty string if it cannot be read.
-fn read(path: &str) -> String {
+fn read_or_empty(path: &str) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
 
@@ -124,7 +125,7 @@ fn parse_server(text: &str) -> Option<SocketAddr> {
         return Some(SocketAddr::new(text.parse().ok()?, DNS_PORT));
     };
     let index = zone.parse().or_else(|_| {
-        read(&format!("/sys/class/net/{zone}/ifindex"))
+        read_or_empty(&format!("/sys/class/net/{zone}/ifindex"))
             .trim()
             .parse()
     });

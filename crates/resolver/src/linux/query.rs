@@ -13,11 +13,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::{interval, timeout};
 
-const RESEND_AFTER: Duration = Duration::from_millis(700);
+const RESEND_INTERVAL: Duration = Duration::from_millis(700);
 
 /// How long to wait for the second address family once the first has returned addresses. Some
 /// servers and firewalls drop the queries for one family (RFC 4074).
-const OTHER_FAMILY_WITHIN: Duration = Duration::from_millis(200);
+const OTHER_FAMILY_TIMEOUT: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Transport {
@@ -33,8 +33,9 @@ pub(super) async fn addresses(
     name: &Name,
     transport: Transport,
 ) -> io::Result<Vec<IpAddr>> {
-    let query_type =
-        |record_type| records(server, Query::query(name.clone(), record_type), transport);
+    let query_type = |record_type| {
+        query_address_records(server, Query::query(name.clone(), record_type), transport)
+    };
     let (ipv4, ipv6) = (
         pin!(query_type(RecordType::A)),
         pin!(query_type(RecordType::AAAA)),
@@ -43,7 +44,7 @@ pub(super) async fn addresses(
         select(ipv4, ipv6).await;
     match first {
         Ok(mut found) if !found.is_empty() => {
-            if let Ok(Ok(more)) = timeout(OTHER_FAMILY_WITHIN, other).await {
+            if let Ok(Ok(more)) = timeout(OTHER_FAMILY_TIMEOUT, other).await {
                 found.extend(more);
             }
             Ok(found)
@@ -55,7 +56,7 @@ pub(super) async fn addresses(
     }
 }
 
-async fn records(
+async fn query_address_records(
     server: SocketAddr,
     query: Query,
     transport: Transport,
@@ -64,10 +65,10 @@ async fn records(
     request.metadata.recursion_desired = true;
     request.add_query(query);
     let response = match transport {
-        Transport::Tcp => over_tcp(server, &request).await?,
-        Transport::Udp => match over_udp(server, &request).await? {
+        Transport::Tcp => exchange_over_tcp(server, &request).await?,
+        Transport::Udp => match exchange_over_udp(server, &request).await? {
             response if response.metadata.truncation => {
-                over_tcp(server, &request).await?
+                exchange_over_tcp(server, &request).await?
             }
             response => response,
         },
@@ -85,7 +86,7 @@ async fn records(
 
 /// Sends the request over UDP, and resends it until a matching response arrives. The socket is
 /// connected, so that a closed port causes an error at once.
-async fn over_udp(server: SocketAddr, request: &Message) -> io::Result<Message> {
+async fn exchange_over_udp(server: SocketAddr, request: &Message) -> io::Result<Message> {
     let any: IpAddr = if server.is_ipv4() {
         Ipv4Addr::UNSPECIFIED.into()
     } else {
@@ -94,7 +95,7 @@ async fn over_udp(server: SocketAddr, request: &Message) -> io::Result<Message> 
     let socket = UdpSocket::bind((any, 0)).await?;
     socket.connect(server).await?;
     let bytes = request.to_vec().map_err(io::Error::other)?;
-    let (mut buffer, mut resend) = (vec![0; 4096], interval(RESEND_AFTER));
+    let (mut buffer, mut resend) = (vec![0; 4096], interval(RESEND_INTERVAL));
     loop {
         tokio::select! {
             _ = resend.tick() => {
@@ -109,7 +110,7 @@ async fn over_udp(server: SocketAddr, request: &Message) -> io::Result<Message> 
     }
 }
 
-async fn over_tcp(server: SocketAddr, request: &Message) -> io::Result<Message> {
+async fn exchange_over_tcp(server: SocketAddr, request: &Message) -> io::Result<Message> {
     let bytes = request.to_vec().map_err(io::Error::other)?;
     let length = u16::try_from(bytes.len()).map_err(io::Error::other)?;
     let mut stream = TcpStream::connect(server).await?;

@@ -22,12 +22,12 @@ use crate::supervisor::reporter::Reporter;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long the last request before the restart has to stay unanswered.
-const SILENT_FOR: Duration = Duration::from_millis(100);
+const SILENCE_TIMEOUT: Duration = Duration::from_millis(100);
 
 impl<R: Reporter> Member<'_, R> {
     /// Returns if the new learner is late, and a restart is quicker than etcd's own retry.
     /// Otherwise it never returns. It has to be called when etcd starts.
-    pub(super) async fn wait_until_late(&self) {
+    pub(super) async fn wait_until_learner_is_late(&self) {
         let started = Instant::now();
         let tuning = &self.spec.tuning;
         let retries_at = started + request_timeout(tuning);
@@ -52,7 +52,7 @@ impl<R: Reporter> Member<'_, R> {
     /// A port that reports an error is not silent: the scheduler may get an answer from it.
     async fn is_client_port_silent(&self) -> bool {
         let request = async { self.connect().await?.status().await };
-        timeout(SILENT_FOR, Box::pin(request)).await.is_err()
+        timeout(SILENCE_TIMEOUT, Box::pin(request)).await.is_err()
     }
 }
 
@@ -74,8 +74,8 @@ fn restart_is_quicker(
         return false;
     }
     // A restart repeats all work so far, except for the transfer.
-    let restart_duration = (snapshot.arrival_began - started) + snapshot.applying_took;
-    now + SILENT_FOR + restart_duration < started + request_timeout(tuning)
+    let restart_duration = (snapshot.arrival_began - started) + snapshot.apply_duration;
+    now + SILENCE_TIMEOUT + restart_duration < started + request_timeout(tuning)
 }
 
 #[cfg(test)]
@@ -98,7 +98,7 @@ mod tests {
             let at = |milliseconds| started + Duration::from_millis(milliseconds);
             let snapshot = AppliedSnapshot {
                 arrival_began: at(arrival),
-                applying_took: Duration::from_millis(applying),
+                apply_duration: Duration::from_millis(applying),
                 applied_at: at(applied),
             };
             let tuning = Tuning {

@@ -8,7 +8,7 @@ use etcd_admin::member::{Member as Listed, MemberClient};
 
 use super::{LIMITS, Member};
 use crate::process::log_in_memory::{
-    KeptEntries, wait_for_imminent_oom_kill, wait_for_restart_slot,
+    EntryLimits, wait_for_imminent_oom_kill, wait_for_restart_slot,
     wait_until_log_fills_memory,
 };
 use crate::supervisor::reporter::Reporter;
@@ -26,12 +26,12 @@ impl<R: Reporter> Member<'_, R> {
     /// time slot only if the kernel is about to kill it for lack of memory.
     pub(super) async fn wait_until_memory_requires_restart(
         &self,
-        entry_limits: KeptEntries,
+        entry_limits: EntryLimits,
         client: &MemberClient,
     ) -> Duration {
         let in_time_slot = async {
             let why = tokio::select! {
-                () = entry_limits.wait_until_too_many(self.data(), self.version, &self.spec.tuning) => {
+                () = entry_limits.wait_until_limit_is_too_high(self.data(), self.version, &self.spec.tuning) => {
                     "clients write large values; starting etcd again with fewer entries in memory"
                 }
                 () = wait_until_log_fills_memory(self.data()) => {

@@ -15,13 +15,13 @@ const RESERVATION_TIMEOUT: Duration = Duration::from_millis(200);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Unless a peer holds it up, etcd exits within this time after it has closed its data.
-const EXIT_TAKES: Duration = Duration::from_millis(50);
+const EXIT_GRACE: Duration = Duration::from_millis(50);
 
 impl<R: Reporter> Member<'_, R> {
     /// Sends SIGTERM, and SIGKILL after the grace period. A later request can shorten the
     /// period, for example when the agent shuts down the executor while its task is being
     /// killed.
-    pub(super) async fn end_etcd(
+    pub(super) async fn stop_etcd(
         &self,
         etcd: &mut EtcdProcess,
         grace: Duration,
@@ -30,7 +30,8 @@ impl<R: Reporter> Member<'_, R> {
         let mut deadline = Instant::now() + grace;
         // This runs on another thread, since a disk that hangs must not delay the stop.
         let data = self.data().to_owned();
-        let reservation = tokio::task::spawn_blocking(move || wal_reserve::hold(&data));
+        let reservation =
+            tokio::task::spawn_blocking(move || wal_reserve::reserve(&data));
         let _ = timeout(RESERVATION_TIMEOUT, reservation).await;
         etcd.terminate();
         loop {
@@ -69,6 +70,6 @@ impl<R: Reporter> Member<'_, R> {
         while !self.findings.is_data_closed() {
             sleep(POLL_INTERVAL).await;
         }
-        sleep(EXIT_TAKES).await;
+        sleep(EXIT_GRACE).await;
     }
 }

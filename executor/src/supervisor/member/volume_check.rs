@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use etcd_admin::data_dir;
-use etcd_launch::volume_jobs::{NEW_WAL_BYTES, restore_bytes};
+use etcd_launch::volume_jobs::{NEW_WAL_BYTES, required_restore_bytes};
 use etcd_launch::{
     ClusterStart, DataHistory, FORMAT, Guard, LogPosition, Phase, Refusal,
     SupersededIdentity,
@@ -32,7 +32,7 @@ const SPACE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 impl<R: Reporter> Member<'_, R> {
     /// Returns what is currently known about the history of the volume. The launch spec only
     /// describes the time before the launch, so its history is adjusted once etcd has been started.
-    fn history(&self) -> DataHistory {
+    fn current_history(&self) -> DataHistory {
         let at_launch = self.spec.history.clone();
         DataHistory {
             was_started: at_launch.was_started || self.has_started,
@@ -44,7 +44,7 @@ impl<R: Reporter> Member<'_, R> {
     /// Prepares the data directory for a start of etcd, or returns an error if etcd must not start
     /// with it. Returns `false` if a stop was requested in the meantime.
     pub(super) async fn prepare_data_directory(&mut self) -> Result<bool, MemberError> {
-        let history = self.history();
+        let history = self.current_history();
         // Free the disk space that was reserved for etcd's next WAL file. During the restore of a
         // backup the space stays reserved, because a rollback would need it.
         if self.spec.restore_from.is_none() {
@@ -91,8 +91,8 @@ impl<R: Reporter> Member<'_, R> {
                         volume::delete_set_aside(&aside)?;
                     }
                 }
-                Gate::Resume => return self.resume(history).await,
-                Gate::StartFresh => return self.start_fresh(history).await,
+                Gate::Resume => return self.prepare_resume(history).await,
+                Gate::StartFresh => return self.prepare_fresh_start(history).await,
             }
         }
         Err(
@@ -126,7 +126,10 @@ impl<R: Reporter> Member<'_, R> {
 
     /// Prepares a start of etcd with the member's existing data. Returns `false` if a stop was
     /// requested in the meantime.
-    async fn resume(&mut self, history: &DataHistory) -> Result<bool, MemberError> {
+    async fn prepare_resume(
+        &mut self,
+        history: &DataHistory,
+    ) -> Result<bool, MemberError> {
         self.remove_stale_staged_data();
         let Some(log) = self.unless_stopped(self.check_wal()).await else {
             return Ok(false);
@@ -137,7 +140,7 @@ impl<R: Reporter> Member<'_, R> {
             // that still records a WAL would make the empty volume look like data loss.
             self.write_guard(false)?;
             volume::remove_member(self.data())?;
-            return self.start_fresh(history).await;
+            return self.prepare_fresh_start(history).await;
         };
         self.reached = Some(reached);
         self.compares = false;
@@ -157,7 +160,10 @@ impl<R: Reporter> Member<'_, R> {
 
     /// Prepares a start of etcd with an empty data directory, or with restored data. Returns
     /// `false` if a stop was requested in the meantime.
-    async fn start_fresh(&mut self, history: &DataHistory) -> Result<bool, MemberError> {
+    async fn prepare_fresh_start(
+        &mut self,
+        history: &DataHistory,
+    ) -> Result<bool, MemberError> {
         let is_restored =
             self.spec.restore_from.is_some() || self.spec.reseed_from.is_some();
         let is_staged =
@@ -214,7 +220,7 @@ impl<R: Reporter> Member<'_, R> {
         let (data, limit) = (self.data(), history.volume_bytes);
         let needed_on_volume = match self.spec.restored_bytes {
             0 => 0,
-            database => restore_bytes(database, 1, true),
+            database => required_restore_bytes(database, 1, true),
         };
 
         let largest_in_place = restoring::largest_in_place(self.spec, self.version);
@@ -225,12 +231,13 @@ impl<R: Reporter> Member<'_, R> {
         };
         let has_protected_data = volume::directories_set_aside(data)?
             .iter()
-            .any(|it| kept_data::is_kept(it));
+            .any(|it| kept_data::has_marker(it));
         volume::make_room(data, limit, needed_on_volume, copies)?;
         if !has_protected_data {
             wal_reserve::release(data);
         }
-        let needed_on_disk = restore_bytes(self.spec.restored_bytes, copies, true);
+        let needed_on_disk =
+            required_restore_bytes(self.spec.restored_bytes, copies, true);
         let is_short = volume::free_space(data, limit, 1)? < needed_on_volume
             || volume::free_space(data, 0, 1)? < needed_on_disk;
         Ok(has_protected_data && needed_on_volume > 0 && is_short)
@@ -265,7 +272,9 @@ impl<R: Reporter> Member<'_, R> {
             return Ok(None);
         }
         let data = self.data().to_owned();
-        let fits = tokio::task::spawn_blocking(move || log_in_memory::check_start(&data));
+        let fits = tokio::task::spawn_blocking(move || {
+            log_in_memory::check_wal_fits_in_memory(&data)
+        });
         fits.await.map_err(io::Error::from)??;
         let proven = data_gate::proven_by(&end);
         Ok(Some(self.reached.unwrap_or_default().or_later(proven)))

@@ -26,20 +26,20 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// archive again. This must be less than the 60 s after which the other executors give up.
 const STALL_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 20 });
 /// The number of chunks by which the fastest executor can be ahead of the slowest.
-const BUFFERED_PIECES: usize = 16;
+const BUFFERED_CHUNKS: usize = 16;
 
 type Subscriber = mpsc::Sender<io::Result<Bytes>>;
 
 /// A shared stream that further executors can join until it starts sending.
 #[derive(Debug)]
-struct Pending {
+struct PendingStream {
     path: String,
     key: StreamKey,
     subscribers: mpsc::UnboundedSender<Subscriber>,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Broadcaster(Mutex<Option<Pending>>);
+pub(crate) struct Broadcaster(Mutex<Option<PendingStream>>);
 
 impl Broadcaster {
     /// Subscribes an authorized request to the encrypted stream of an archive. Returns the stream's
@@ -53,7 +53,7 @@ impl Broadcaster {
         expected: usize,
         archive: BoxStream<'static, Result<Bytes, StoreError>>,
     ) -> Result<(String, impl Stream<Item = io::Result<Bytes>> + use<>), SealError> {
-        let (subscriber, mut chunks) = mpsc::channel(BUFFERED_PIECES);
+        let (subscriber, mut chunks) = mpsc::channel(BUFFERED_CHUNKS);
         let mut pending = self.0.lock();
         let sealed_key = if let Some(pending) = pending.as_ref()
             && pending.path == request.path
@@ -65,10 +65,14 @@ impl Broadcaster {
             let sealed_key = key.seal_for(request)?;
             let (subscribers, joining) = mpsc::unbounded_channel();
             spawn_detached(async move {
-                let subscribers = gather(subscriber, joining, expected).await;
-                forward(seal(archive, header, encryptor).boxed(), subscribers).await;
+                let subscribers = gather_subscribers(subscriber, joining, expected).await;
+                forward_to_subscribers(
+                    encrypt_stream(archive, header, encryptor).boxed(),
+                    subscribers,
+                )
+                .await;
             });
-            *pending = Some(Pending {
+            *pending = Some(PendingStream {
                 path: request.path.clone(),
                 key,
                 subscribers,
@@ -82,7 +86,7 @@ impl Broadcaster {
     }
 }
 
-async fn gather(
+async fn gather_subscribers(
     first: Subscriber,
     mut joining: mpsc::UnboundedReceiver<Subscriber>,
     expected: usize,
@@ -103,7 +107,7 @@ async fn gather(
     subscribers
 }
 
-async fn forward(
+async fn forward_to_subscribers(
     mut chunks: BoxStream<'static, io::Result<Bytes>>,
     mut subscribers: Vec<Subscriber>,
 ) {
@@ -134,7 +138,7 @@ async fn forward(
 
 /// Encrypts `data` with `encryptor`. The output starts with `header`, which was generated
 /// together with `encryptor`.
-fn seal<Chunk: AsRef<[u8]>>(
+fn encrypt_stream<Chunk: AsRef<[u8]>>(
     data: BoxStream<'static, Result<Chunk, StoreError>>,
     header: Vec<u8>,
     encryptor: SnapshotEncryptor,
@@ -163,12 +167,12 @@ mod tests {
 
     use super::*;
 
-    const PIECES: usize = 4 * BUFFERED_PIECES;
+    const CHUNK_COUNT: usize = 4 * BUFFERED_CHUNKS;
 
     struct Download {
-        opening: SnapshotDecryptor,
+        decryptor: SnapshotDecryptor,
         sealed_key: String,
-        pieces: BoxStream<'static, io::Result<Bytes>>,
+        chunks: BoxStream<'static, io::Result<Bytes>>,
     }
 
     impl Download {
@@ -181,23 +185,24 @@ mod tests {
                 SnapshotDecryptor::prepare_download(&url).unwrap().unwrap();
             let (header, hidden) =
                 url["http://scheduler/".len()..].split_once('/').unwrap();
-            let request = key.read(header, hidden).unwrap();
+            let request = key.decrypt_request(header, hidden).unwrap();
             let archive = stream::repeat(Bytes::from(vec![byte]))
-                .take(PIECES)
+                .take(CHUNK_COUNT)
                 .map(Ok)
                 .boxed();
             let (sealed_key, pieces) =
                 broadcaster.subscribe(&request, 3, archive).unwrap();
             Download {
-                opening,
+                decryptor: opening,
                 sealed_key,
-                pieces: pieces.boxed(),
+                chunks: pieces.boxed(),
             }
         }
 
         async fn finish(self) -> Result<Vec<u8>, SealError> {
-            let mut opening = self.opening.with_stream_key(self.sealed_key.as_bytes())?;
-            let pieces: Vec<Bytes> = self.pieces.try_collect().await.unwrap();
+            let mut opening =
+                self.decryptor.with_stream_key(self.sealed_key.as_bytes())?;
+            let pieces: Vec<Bytes> = self.chunks.try_collect().await.unwrap();
             let data = opening.open(&pieces.concat())?;
             opening.finish().map(|()| data)
         }
@@ -209,14 +214,14 @@ mod tests {
         let [first, second, stalled] =
             [1, 2, 3].map(|byte| Download::begin(&broadcaster, "a", byte));
         let (first, second) = tokio::join!(first.finish(), second.finish());
-        assert_eq!([first.unwrap(), second.unwrap()], [[1; PIECES]; 2]);
+        assert_eq!([first.unwrap(), second.unwrap()], [[1; CHUNK_COUNT]; 2]);
         assert!(matches!(stalled.finish().await, Err(SealError::Damaged)));
 
         // A slow executor is not disconnected if it is the only subscriber, since it delays no
         // other.
         let again = Download::begin(&broadcaster, "a", 4);
         tokio::time::sleep(3 * STALL_TIMEOUT).await;
-        assert_eq!(again.finish().await.unwrap(), [4; PIECES]);
+        assert_eq!(again.finish().await.unwrap(), [4; CHUNK_COUNT]);
     }
 
     #[tokio::test]
@@ -224,7 +229,7 @@ mod tests {
         let broadcaster = Broadcaster::default();
         let [one, other] = [("a", 1), ("b", 2)]
             .map(|(secret, byte)| Download::begin(&broadcaster, secret, byte));
-        assert_eq!(other.finish().await.unwrap(), [2; PIECES]);
+        assert_eq!(other.finish().await.unwrap(), [2; CHUNK_COUNT]);
 
         let stranger = Download::begin(&broadcaster, "a", 3);
         let with_foreign_key = Download {
@@ -233,7 +238,15 @@ mod tests {
         };
         assert!(with_foreign_key.finish().await.is_err());
 
-        let pieces = Download::begin(&broadcaster, "a", 4).pieces;
-        assert!(Download { pieces, ..one }.finish().await.is_err());
+        let pieces = Download::begin(&broadcaster, "a", 4).chunks;
+        assert!(
+            Download {
+                chunks: pieces,
+                ..one
+            }
+            .finish()
+            .await
+            .is_err()
+        );
     }
 }

@@ -9,7 +9,7 @@ use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use etcd_admin::binary::{checksum, copy_and_sum};
+use etcd_admin::binary::{checksum, copy_and_checksum};
 use etcd_launch::Sha256;
 
 /// The directory of the copies, in the state directory.
@@ -84,7 +84,7 @@ impl KeptPrograms {
             // The scheduler itself asks etcd for its version.
             .mode(0o755)
             .open(&unfinished)?;
-        let sha256 = copy_and_sum(source, &mut copy)?;
+        let sha256 = copy_and_checksum(source, &mut copy)?;
         copy.sync_all()?;
         let copy = File::open(&unfinished)?;
         if !have_same_content(source, &copy)? {

@@ -17,11 +17,11 @@ use super::{EXECUTOR_FILE, Fetch};
 
 /// How long an executor's offer of its binaries stays valid. This is short because an agent that is
 /// low on disk space soon deletes the sandboxes of finished tasks.
-const EXPIRES_AFTER: Duration = Duration::from_secs(10);
+const OFFER_TTL: Duration = Duration::from_secs(10);
 /// How long an offer of binaries stays valid for a restore. A member whose data is lost is
 /// relaunched within 5 minutes, and then renews its offer. Its executor makes an offer only if the
 /// agent has enough space to keep the sandbox.
-const EXPIRES_FOR_RESTORE_AFTER: Duration = Duration::from_secs(6 * 60);
+const RESTORE_OFFER_TTL: Duration = Duration::from_secs(6 * 60);
 
 /// The exit code and the message of a launch command that finds the binaries to be reused deleted.
 pub(crate) const SANDBOX_DELETED: (i32, &str) = (
@@ -51,7 +51,7 @@ type Offers = BTreeMap<ReservationId, Offer>;
 pub(crate) struct ReusableBinaryOffers(Mutex<Offers>);
 
 impl ReusableBinaryOffers {
-    fn current(&self, now: Instant) -> MutexGuard<'_, Offers> {
+    fn unexpired_offers(&self, now: Instant) -> MutexGuard<'_, Offers> {
         let mut offers = self.0.lock();
         offers.retain(|_, offer| now < offer.expires_at);
         offers
@@ -65,21 +65,21 @@ impl ReusableBinaryOffers {
         now: Instant,
     ) {
         let lifetime = match usable_by {
-            LaunchKind::Any => EXPIRES_AFTER,
-            LaunchKind::Restore => EXPIRES_FOR_RESTORE_AFTER,
+            LaunchKind::Any => OFFER_TTL,
+            LaunchKind::Restore => RESTORE_OFFER_TTL,
         };
         let offer = Offer {
             binaries,
             usable_by,
             expires_at: now + lifetime,
         };
-        self.current(now).insert(reservation, offer);
+        self.unexpired_offers(now).insert(reservation, offer);
     }
 
     /// Returns the shell commands with which the launch command begins. If the previous task's
     /// binaries can be reused, the commands link them, and `fetch` and `etcd` are updated so that
     /// the binaries are verified but not fetched.
-    pub(crate) fn prepare(
+    pub(crate) fn launch_command_prefix(
         &self,
         reservation: &ReservationId,
         fetch: &mut Fetch,
@@ -89,7 +89,7 @@ impl ReusableBinaryOffers {
     ) -> String {
         let id = hex::encode(super::digest(&format!("{:?}", (&fetch.checks, &etcd))));
         let export = format!("export {ID_VARIABLE}={id}; ");
-        let Some(offer) = self.current(now).remove(reservation) else {
+        let Some(offer) = self.unexpired_offers(now).remove(reservation) else {
             return export;
         };
         let suits_launch = [LaunchKind::Any, launch].contains(&offer.usable_by);
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
     use crate::adapters::artifacts::FetchUri;
 
-    fn sum(digit: &str) -> Sha256 {
+    fn fake_checksum(digit: &str) -> Sha256 {
         serde_json::from_value(digit.repeat(64).into()).unwrap()
     }
 
@@ -155,8 +155,8 @@ mod tests {
         );
         let launch = |archive, kind, seconds| {
             let checks = vec![
-                (EXECUTOR_FILE.to_owned(), sum("1")),
-                ("v3.tgz".to_owned(), sum(archive)),
+                (EXECUTOR_FILE.to_owned(), fake_checksum("1")),
+                ("v3.tgz".to_owned(), fake_checksum(archive)),
             ];
             let mut fetch = Fetch {
                 uris: vec![FetchUri::snapshot("v3.tgz")],
@@ -166,7 +166,7 @@ mod tests {
                 directory: "v3".into(),
                 checksums: BTreeMap::new(),
             };
-            let command = reusable.prepare(
+            let command = reusable.launch_command_prefix(
                 &reservation,
                 &mut fetch,
                 &mut etcd,
@@ -185,7 +185,7 @@ mod tests {
         };
         let mut offer = ReusableBinaries::default();
         (offer.id, offer.sandbox) = (launch("2", Any, 0).0, old.display().to_string());
-        offer.checksums.insert("etcd".into(), sum("3"));
+        offer.checksums.insert("etcd".into(), fake_checksum("3"));
         for (archive, usable_by, kind, seconds, is_linked) in [
             ("9", Any, Any, 0, false),
             ("2", Any, Any, 10, false),

@@ -22,7 +22,10 @@ impl FileSource {
     /// # Errors
     ///
     /// Fails if one of the binaries is not available.
-    pub(crate) fn fetch(&self, programs: &Programs) -> Result<Fetch, BuildCallError> {
+    pub(crate) fn fetch_spec(
+        &self,
+        programs: &Programs,
+    ) -> Result<Fetch, BuildCallError> {
         let fetch = self
             .artifacts
             .fetch(programs, &self.base_url, Instant::now());

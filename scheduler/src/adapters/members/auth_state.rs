@@ -29,10 +29,10 @@ impl Connection {
 /// costs etcd a bcrypt hash and a token.
 #[derive(Default)]
 pub(super) struct AuthReader {
-    last_login: Option<Login>,
+    last_login: Option<CachedLogin>,
 }
 
-struct Login {
+struct CachedLogin {
     cluster_id: Option<etcd_launch::ClusterId>,
     auth_revision: u64,
     password: String,
@@ -92,7 +92,7 @@ impl AuthReader {
             Err(EtcdError::NotSent { .. }) => return Ok(AuthState::Enabled),
             Err(error) => return Err(error),
         };
-        self.last_login = revision.map(|auth_revision| Login {
+        self.last_login = revision.map(|auth_revision| CachedLogin {
             cluster_id,
             auth_revision,
             password: password.to_owned(),

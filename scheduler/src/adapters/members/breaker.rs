@@ -25,13 +25,13 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use super::tls::MemberTls;
-use super::{client, memory_bytes};
+use super::{client, min_memory_limit_bytes};
 use crate::adapters::store::{Entry, Store, StoreError};
 use crate::state::clock::Clock;
 use crate::state::published::{Published, PublishedReceiver};
 
 const KEY: &str = "member-requests";
-const SUSPENSION_MS: u64 = 3_600_000;
+const SUSPENSION_DURATION_MS: u64 = 3_600_000;
 const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// A request is not tracked if it reads less than the member's memory limit divided by this number,
@@ -97,7 +97,7 @@ struct SentRequest {
     started_ms: u64,
     at_ms: u64,
     #[serde(skip)]
-    stage: Stage,
+    stage: RequestStage,
     /// The time `at_ms` on the monotonic clock. A suspension is counted from this time.
     #[serde(skip)]
     since: Timestamp,
@@ -106,7 +106,7 @@ struct SentRequest {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Stage {
+enum RequestStage {
     /// The request is in progress. The number identifies its `RequestPermit`.
     Running(u128),
     /// The request has ended without success, and it is not yet known whether the member survived.
@@ -116,8 +116,8 @@ enum Stage {
     Fatal,
 }
 
-struct Shared {
-    sent: Mutex<Vec<SentRequest>>,
+struct BreakerState {
+    sent_requests: Mutex<Vec<SentRequest>>,
     /// The last known start time of each member's etcd process, by the member's URL.
     last_started_ms: Mutex<BTreeMap<String, u64>>,
     entry: Entry<Vec<SentRequest>>,
@@ -128,7 +128,7 @@ struct Shared {
 
 /// The circuit breaker for expensive requests to members. The default value admits every request.
 #[derive(Clone, Default)]
-pub(crate) struct Breaker(Option<Arc<Shared>>);
+pub(crate) struct Breaker(Option<Arc<BreakerState>>);
 
 impl std::fmt::Debug for Breaker {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -148,8 +148,8 @@ impl Breaker {
             request.since = clock.to_monotonic(request.at_ms);
         }
         let sent = Mutex::new(sent);
-        Ok(Breaker(Some(Arc::new(Shared {
-            sent,
+        Ok(Breaker(Some(Arc::new(BreakerState {
+            sent_requests: sent,
             last_started_ms: Mutex::default(),
             entry,
             published,
@@ -172,10 +172,10 @@ impl Breaker {
             return Ok(RequestPermit::default());
         };
         let published = shared.published.borrow().clone();
-        if bytes < memory_bytes(&published) / HARMLESS_MEMORY_DIVISOR {
+        if bytes < min_memory_limit_bytes(&published) / HARMLESS_MEMORY_DIVISOR {
             return Ok(RequestPermit::default());
         }
-        shared.check_members().await;
+        shared.check_failed_requests().await;
         let blocks = |failure: &&SentRequest| {
             failure.is_fatal(request) && !initiator.overrides(failure)
         };
@@ -199,13 +199,13 @@ impl Breaker {
             url: url.to_owned(),
             started_ms,
             at_ms: shared.clock.now().0,
-            stage: Stage::Running(number),
+            stage: RequestStage::Running(number),
             since: shared.clock.monotonic(),
             is_of_dry_run: initiator == Initiator::DryRun,
         });
-        let permit = RequestPermit(Some(Tracked {
+        let permit = RequestPermit(Some(TrackedRequest {
             shared: Arc::clone(shared),
-            number,
+            permit_id: number,
             request,
             initiator,
             task_id: launch.task_id.clone(),
@@ -219,7 +219,7 @@ impl Breaker {
             return Vec::new();
         };
         let sent = shared.sent();
-        let fatal = sent.iter().filter(|sent| sent.stage == Stage::Fatal);
+        let fatal = sent.iter().filter(|sent| sent.stage == RequestStage::Fatal);
         fatal.map(|sent| sent.suspension(&shared.clock)).collect()
     }
 
@@ -234,7 +234,7 @@ impl Breaker {
     /// suspensions. Runs for as long as the scheduler does.
     pub(crate) async fn watch(self) {
         while let Some(shared) = &self.0 {
-            shared.check_members().await;
+            shared.check_failed_requests().await;
             shared.save().await;
             // Follow every change of the published state, because a planned stop of a member can
             // begin and end between two checks.
@@ -252,11 +252,11 @@ impl Breaker {
 
 impl SentRequest {
     fn is_running(&self) -> bool {
-        matches!(self.stage, Stage::Running(_))
+        matches!(self.stage, RequestStage::Running(_))
     }
 
     fn is_fatal(&self, request: Request) -> bool {
-        self.stage == Stage::Fatal && self.request == request
+        self.stage == RequestStage::Fatal && self.request == request
     }
 
     fn suspension(&self, clock: &Clock) -> Suspended {
@@ -268,13 +268,14 @@ impl SentRequest {
     }
 
     fn remaining_ms(&self, clock: &Clock) -> u64 {
-        SUSPENSION_MS.saturating_sub(clock.monotonic().0.saturating_sub(self.since.0))
+        SUSPENSION_DURATION_MS
+            .saturating_sub(clock.monotonic().0.saturating_sub(self.since.0))
     }
 }
 
-impl Shared {
+impl BreakerState {
     fn sent(&self) -> MutexGuard<'_, Vec<SentRequest>> {
-        self.sent.lock()
+        self.sent_requests.lock()
     }
 
     async fn save(&self) {
@@ -288,7 +289,7 @@ impl Shared {
     /// start time, or else the current time, is used.
     async fn latest_start_ms(&self, url: &str) -> Option<u64> {
         let (requested_at, requested_at_ms) = (Instant::now(), self.clock.now().0);
-        let answer = self.started_ms(url).await;
+        let answer = self.fetch_start_time_ms(url).await;
         let mut start_times = self.last_started_ms.lock();
         if let Some(started_ms) = answer {
             start_times.insert(url.to_owned(), started_ms);
@@ -308,32 +309,32 @@ impl Shared {
                 .slots()
                 .get(sent.pod)
                 .and_then(|slot| slot.launch());
-            sent.stage == Stage::Fatal
+            sent.stage == RequestStage::Fatal
                 || launch
                     .is_some_and(|launch| !is_stop_planned(&published, &launch.task_id))
         });
     }
 
-    async fn check_members(&self) {
+    async fn check_failed_requests(&self) {
         let mut ended = self.sent().clone();
         ended.retain(|sent| !sent.is_running());
         for checked in ended {
             let is_over = checked.remaining_ms(&self.clock) == 0
                 || self
-                    .started_ms(&checked.url)
+                    .fetch_start_time_ms(&checked.url)
                     .await
                     .is_some_and(|started_ms| started_ms <= checked.started_ms);
             self.forget_stopped_members();
             let mut all = self.sent();
             match all.iter().position(|sent| *sent == checked) {
                 Some(position) if is_over => drop(all.remove(position)),
-                Some(position) => all[position].stage = Stage::Fatal,
+                Some(position) => all[position].stage = RequestStage::Fatal,
                 None => {}
             }
         }
     }
 
-    async fn started_ms(&self, url: &str) -> Option<u64> {
+    async fn fetch_start_time_ms(&self, url: &str) -> Option<u64> {
         counters::started_ms(&client::metrics(&self.tls, url, METRICS_TIMEOUT).await?)
     }
 }
@@ -355,11 +356,11 @@ fn is_stop_planned(published: &Published, task_id: &TaskId) -> bool {
 /// Tracks an admitted request while it is in progress. Dropping it without calling `succeeded`
 /// means that the request has failed or was cancelled.
 #[derive(Default)]
-pub(crate) struct RequestPermit(Option<Tracked>);
+pub(crate) struct RequestPermit(Option<TrackedRequest>);
 
-struct Tracked {
-    shared: Arc<Shared>,
-    number: u128,
+struct TrackedRequest {
+    shared: Arc<BreakerState>,
+    permit_id: u128,
     request: Request,
     initiator: Initiator,
     task_id: TaskId,
@@ -375,20 +376,20 @@ impl RequestPermit {
         tracked.shared.sent().retain(|sent| {
             let is_disproved =
                 sent.is_fatal(tracked.request) && tracked.initiator.overrides(sent);
-            sent.stage != Stage::Running(tracked.number) && !is_disproved
+            sent.stage != RequestStage::Running(tracked.permit_id) && !is_disproved
         });
         tracked.shared.save().await;
     }
 }
 
-impl Drop for Tracked {
+impl Drop for TrackedRequest {
     fn drop(&mut self) {
         let is_planned = is_stop_planned(&self.shared.published.borrow(), &self.task_id);
         self.shared.sent().retain_mut(|sent| {
-            if sent.stage != Stage::Running(self.number) {
+            if sent.stage != RequestStage::Running(self.permit_id) {
                 return true;
             }
-            sent.stage = Stage::Interrupted;
+            sent.stage = RequestStage::Interrupted;
             (sent.at_ms, sent.since) =
                 (self.shared.clock.now().0, self.shared.clock.monotonic());
             !is_planned

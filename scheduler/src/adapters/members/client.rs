@@ -22,14 +22,14 @@ use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::observed::MemberAnswer;
 use tokio::sync::OnceCell;
 
-use self::requests::{Access, Cost, Rule};
+use self::requests::{Access, Cost, RequestRule};
 use self::versions::Versions;
 pub(super) use self::versions::is_password_change_unsafe;
 pub(crate) use self::without_grpc::{certificate_of, metrics};
 use super::breaker::{Breaker, Initiator, RequestPermit};
 use super::probing::running_members;
 use super::tls::MemberTls;
-use super::{host_errors, used_bytes};
+use super::{host_errors, max_db_size_in_use};
 use crate::adapters::store::Fence;
 use crate::state::clock;
 use crate::state::facts::{Fact, FactSender};
@@ -37,7 +37,7 @@ use crate::state::published::{Published, PublishedReceiver};
 
 /// The timeouts of probes. The planner treats a member that does not answer within them as down,
 /// and the next round of probes tries again.
-const PROBE_LIMITS: CallLimits = CallLimits {
+const PROBE_TIMEOUTS: CallLimits = CallLimits {
     connect: Duration::from_secs(1),
     local: Duration::from_secs(2),
     quorum: Duration::from_secs(3),
@@ -116,7 +116,7 @@ impl Client {
     /// Creates a connection with the short timeouts of a probe. It connects lazily, on its first
     /// request.
     pub(crate) async fn connect(&self, url: &str) -> Result<Connection, EtcdError> {
-        self.connect_with(url, PROBE_LIMITS).await
+        self.connect_with(url, PROBE_TIMEOUTS).await
     }
 
     pub(crate) async fn connect_with(
@@ -125,7 +125,9 @@ impl Client {
         limits: CallLimits,
     ) -> Result<Connection, EtcdError> {
         let etcd = MemberClient::connect_with(url, self.tls.for_url(url), limits).await;
-        Ok(self.bind(etcd.inspect_err(|error| host_errors::report(self, error))?))
+        Ok(self.bind_to_expected_cluster(
+            etcd.inspect_err(|error| host_errors::report(self, error))?,
+        ))
     }
 
     /// Like [`Client::connect`], but trusts the CAs in `trusted` instead of those in the
@@ -136,18 +138,19 @@ impl Client {
         trusted: &[u8],
         identity: Option<&ClientIdentity>,
     ) -> Result<Connection, EtcdError> {
-        Ok(self.bind(
-            MemberClient::connect_trusting(url, trusted, identity, PROBE_LIMITS).await?,
+        Ok(self.bind_to_expected_cluster(
+            MemberClient::connect_trusting(url, trusted, identity, PROBE_TIMEOUTS)
+                .await?,
         ))
     }
 
-    fn bind(&self, etcd: MemberClient) -> Connection {
+    fn bind_to_expected_cluster(&self, etcd: MemberClient) -> Connection {
         let expected = self.expected_cluster();
         Connection {
             client: self.clone(),
             etcd: etcd.bound_to(expected.map(|id| id.0)),
-            expected,
-            member: OnceCell::new(),
+            expected_cluster: expected,
+            identity: OnceCell::new(),
         }
     }
 
@@ -169,10 +172,10 @@ impl Client {
 pub(crate) struct Connection {
     client: Client,
     etcd: MemberClient,
-    expected: Option<ClusterId>,
+    expected_cluster: Option<ClusterId>,
     /// The status with which the member has identified itself. Once it is set, the connection never
     /// reconnects, so that requests cannot reach another etcd process.
-    member: OnceCell<MemberStatus>,
+    identity: OnceCell<MemberStatus>,
 }
 
 impl Connection {
@@ -182,7 +185,7 @@ impl Connection {
 
     /// Whether the service still has the cluster that this connection was opened for.
     pub(super) fn is_current(&self) -> bool {
-        self.expected == self.client.expected_cluster()
+        self.expected_cluster == self.client.expected_cluster()
     }
 
     pub(crate) fn client(&self) -> &Client {
@@ -192,7 +195,7 @@ impl Connection {
     /// Returns the status with which the member has identified itself. The first call requests it,
     /// and binds the connection to that etcd process.
     pub(super) async fn member(&self) -> Result<&MemberStatus, EtcdError> {
-        let status = self.member.get_or_try_init(|| self.etcd.pin()).await;
+        let status = self.identity.get_or_try_init(|| self.etcd.pin()).await;
         status.inspect_err(|error| self.report_error(error))
     }
 
@@ -208,7 +211,7 @@ impl Connection {
 
     /// Returns the free bytes on the member's volume, as its executor last reported them. Set-aside
     /// data that could be deleted does not count as free, since it would not be deleted in time.
-    pub(super) fn free_disk(&self) -> Option<u64> {
+    pub(super) fn free_disk_bytes(&self) -> Option<u64> {
         let published = self.client.published()?;
         published
             .members
@@ -225,7 +228,7 @@ impl Connection {
 
     async fn send<T>(
         &self,
-        rule: Rule,
+        rule: RequestRule,
         request: impl Future<Output = Result<T, EtcdError>>,
     ) -> Result<T, EtcdError> {
         let permit = self.admit(rule, None).await?;
@@ -241,7 +244,7 @@ impl Connection {
     /// reads, and `None` means the whole database.
     async fn admit(
         &self,
-        rule: Rule,
+        rule: RequestRule,
         bytes: Option<u64>,
     ) -> Result<RequestPermit, EtcdError> {
         if (rule.access, rule.cost) == (Access::Read, Cost::Constant) {
@@ -257,7 +260,7 @@ impl Connection {
         if let (Cost::Grows(request), Some(published)) = (rule.cost, &published)
             && let Some(pod) = self.pod(published)
         {
-            let bytes = bytes.unwrap_or_else(|| used_bytes(published));
+            let bytes = bytes.unwrap_or_else(|| max_db_size_in_use(published));
             let admitted = self.client.breaker.admit(
                 request,
                 pod,

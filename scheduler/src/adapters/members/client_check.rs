@@ -9,7 +9,7 @@ use etcd_planner::waiting::UNKNOWN_ISSUER;
 use x509_parser::prelude::parse_x509_certificate;
 
 use super::client::{Client, Connection};
-use super::describe;
+use super::describe_error;
 
 /// How often each serving member is checked.
 pub(super) const INTERVAL: Duration = Duration::from_secs(5);
@@ -20,9 +20,9 @@ pub(super) async fn run(
     client: &Client,
     url: &str,
 ) -> Result<Option<i64>, ClientCheckError> {
-    let failed = |error: EtcdError| ClientCheckError::Failed(describe(&error));
+    let failed = |error: EtcdError| ClientCheckError::Failed(describe_error(&error));
     let (client, has_expired_ca) = match client.tls.for_url(url) {
-        Some(files) => connect_strictly(client, url, files).await?,
+        Some(files) => connect_without_expired_cas(client, url, files).await?,
         None => (client.connect(url).await.map_err(failed)?, false),
     };
     // Listing the alarms commits a Raft entry without changing any key or the revision.
@@ -42,7 +42,7 @@ pub(super) async fn run(
 /// Connects while trusting only the CAs that have not expired, because rustls ignores a CA's
 /// validity period, whereas Go and OpenSSL clients do not. Also returns whether an expired CA was
 /// left out.
-async fn connect_strictly(
+async fn connect_without_expired_cas(
     client: &Client,
     url: &str,
     files: &TlsFiles,
@@ -58,7 +58,7 @@ async fn connect_strictly(
     let client = client
         .connect_trusting(url, valid.as_bytes(), files.identity.as_ref())
         .await
-        .map_err(|error| ClientCheckError::Failed(describe(&error)))?;
+        .map_err(|error| ClientCheckError::Failed(describe_error(&error)))?;
     Ok((client, !expired.is_empty()))
 }
 

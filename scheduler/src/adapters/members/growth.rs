@@ -9,14 +9,14 @@ use super::reports_no_space;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Growth up to this size never cancels a snapshot, so that a nearly full database can still be
 /// read while clients write little.
-const TOLERATED_BYTES: u64 = 1 << 20;
+const TOLERATED_GROWTH_BYTES: u64 = 1 << 20;
 /// The disk space that the database must leave free for the WAL, which etcd allocates in files of
 /// 64 MB.
 const WAL_RESERVE_BYTES: u64 = 128_000_000;
 
 /// Why a snapshot is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum SnapshotPurpose {
     /// A backup or a scan of the keys, which can be repeated later.
     Copy,
     /// A search for the revision at which to compact. It gets more leeway, because it is usually
@@ -40,8 +40,8 @@ pub(super) enum GrowthLimitError {
 
 /// How far a database may grow during one snapshot. Sizes are in bytes.
 #[derive(Clone, Copy, Debug)]
-struct Limits {
-    purpose: Purpose,
+struct GrowthLimits {
+    purpose: SnapshotPurpose,
     initial_size: u64,
     quota: u64,
     /// The free disk space in the executor's last report before the snapshot, or `None` if there is
@@ -49,7 +49,7 @@ struct Limits {
     free_disk: Option<u64>,
 }
 
-impl Limits {
+impl GrowthLimits {
     /// Fails if the database has grown too much for the snapshot to continue.
     ///
     /// Once NOSPACE is raised, staying below the quota protects nothing. Deletions and lease expiry
@@ -57,11 +57,11 @@ impl Limits {
     /// makes writes possible again. In that case, only the free disk space limits the growth.
     fn check(&self, size: u64, has_alarm: bool) -> Result<(), GrowthLimitError> {
         let growth = size.saturating_sub(self.initial_size);
-        if growth <= TOLERATED_BYTES {
+        if growth <= TOLERATED_GROWTH_BYTES {
             return Ok(());
         }
         let percent = match self.purpose {
-            Purpose::Compaction if has_alarm => {
+            SnapshotPurpose::Compaction if has_alarm => {
                 return match self.free_disk {
                     Some(free) if growth + WAL_RESERVE_BYTES > free => {
                         Err(GrowthLimitError::Disk)
@@ -69,8 +69,8 @@ impl Limits {
                     _ => Ok(()),
                 };
             }
-            Purpose::Compaction => 99,
-            Purpose::Copy => 90,
+            SnapshotPurpose::Compaction => 99,
+            SnapshotPurpose::Copy => 90,
         };
         if size > self.quota / 100 * percent {
             return Err(GrowthLimitError::Quota);
@@ -81,16 +81,16 @@ impl Limits {
 
 /// Waits until the snapshot on this connection has to be cancelled to avoid a NOSPACE alarm or a
 /// full disk.
-pub(super) async fn watch(
+pub(super) async fn wait_for_excessive_growth(
     connection: &Connection,
     initial_size: u64,
-    purpose: Purpose,
+    purpose: SnapshotPurpose,
 ) -> GrowthLimitError {
-    let limits = Limits {
+    let limits = GrowthLimits {
         purpose,
         initial_size,
         quota: connection.quota().unwrap_or(u64::MAX),
-        free_disk: connection.free_disk(),
+        free_disk: connection.free_disk_bytes(),
     };
     loop {
         // Poll on a separate connection, because a snapshot that is not being read blocks its own
@@ -116,12 +116,12 @@ mod tests {
     /// Checks a database that grows from `from` to `to` MiB, with a quota of 100 MiB and 300 MiB of
     /// free disk space.
     fn check(
-        purpose: Purpose,
+        purpose: SnapshotPurpose,
         from: u64,
         to: u64,
         has_alarm: bool,
     ) -> Result<(), GrowthLimitError> {
-        let limits = Limits {
+        let limits = GrowthLimits {
             purpose,
             initial_size: from << 20,
             quota: 100 << 20,
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn only_growth_close_to_the_quota_ends_a_snapshot() {
-        let ends = |from, to| check(Purpose::Copy, from, to, false).is_err();
+        let ends = |from, to| check(SnapshotPurpose::Copy, from, to, false).is_err();
         assert!(ends(50, 91) && ends(95, 97));
         assert!(!ends(50, 89) && !ends(95, 96) && !ends(101, 101));
     }
@@ -140,17 +140,27 @@ mod tests {
     #[test]
     fn at_nospace_only_the_disk_ends_the_snapshot_of_a_compaction() {
         for (purpose, to, has_alarm, expected) in [
-            (Purpose::Compaction, 98, false, Ok(())),
+            (SnapshotPurpose::Compaction, 98, false, Ok(())),
             (
-                Purpose::Compaction,
+                SnapshotPurpose::Compaction,
                 110,
                 false,
                 Err(GrowthLimitError::Quota),
             ),
-            (Purpose::Compaction, 110, true, Ok(())),
-            (Purpose::Compaction, 270, true, Ok(())),
-            (Purpose::Compaction, 280, true, Err(GrowthLimitError::Disk)),
-            (Purpose::Copy, 110, true, Err(GrowthLimitError::Quota)),
+            (SnapshotPurpose::Compaction, 110, true, Ok(())),
+            (SnapshotPurpose::Compaction, 270, true, Ok(())),
+            (
+                SnapshotPurpose::Compaction,
+                280,
+                true,
+                Err(GrowthLimitError::Disk),
+            ),
+            (
+                SnapshotPurpose::Copy,
+                110,
+                true,
+                Err(GrowthLimitError::Quota),
+            ),
         ] {
             assert_eq!(
                 check(purpose, 95, to, has_alarm),

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use super::client::{Client, Connection};
-use super::{memory_bytes, used_bytes};
+use super::{max_db_size_in_use, min_memory_limit_bytes};
 use crate::adapters::members::probing;
 use crate::state::clock;
 use crate::state::facts::FactSender;
@@ -103,7 +103,10 @@ fn launches_in_good_health(published: &Published) -> BTreeSet<TaskId> {
 
 /// Larger databases are compared through snapshots, since a hash would stall their members.
 pub(crate) fn fit_in_memory(published: &Published) -> bool {
-    is_hashed_quickly(used_bytes(published), memory_bytes(published))
+    is_hashed_quickly(
+        max_db_size_in_use(published),
+        min_memory_limit_bytes(published),
+    )
 }
 
 fn is_corrupt(published: &Published) -> bool {

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use super::client::Connection;
-use super::growth::Purpose;
+use super::growth::SnapshotPurpose;
 use super::snapshots::GuardedStream;
 
 /// How long a [`SnapshotConsumer`] may delay a compaction in all. Clients may be unable to write meanwhile.
@@ -130,9 +130,9 @@ async fn safe_revision(
     if wanted <= 1 {
         return Ok(None);
     }
-    client.check_retained(wanted - 1).await?;
+    client.check_not_compacted(wanted - 1).await?;
     let (mut snapshot, first, _) =
-        GuardedStream::open(Arc::clone(client), Purpose::Compaction).await?;
+        GuardedStream::open(Arc::clone(client), SnapshotPurpose::Compaction).await?;
     let mut search = SafeRevisionSearch::new(wanted);
     let mut next = Some(first);
     while let Some(piece) = next {

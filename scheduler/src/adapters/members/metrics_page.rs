@@ -2,13 +2,13 @@
 
 /// The sum and the count of all observations of a Prometheus histogram since etcd started.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Total {
+pub(crate) struct HistogramTotals {
     pub(crate) sum: f64,
     pub(crate) count: f64,
 }
 
 /// Returns the number of key-value requests that etcd has received since it started.
-pub(crate) fn requests(metrics: &str) -> f64 {
+pub(crate) fn kv_request_count(metrics: &str) -> f64 {
     let lines = metrics.lines().filter(|it| {
         it.starts_with("grpc_server_started_total{") && it.contains("etcdserverpb.KV")
     });
@@ -18,7 +18,10 @@ pub(crate) fn requests(metrics: &str) -> f64 {
 }
 
 /// Returns the sum and the count of the named histogram, or `None` if the page lacks it.
-pub(crate) fn total(metrics: &str, histogram: &str) -> Option<Total> {
+pub(crate) fn histogram_totals(
+    metrics: &str,
+    histogram: &str,
+) -> Option<HistogramTotals> {
     let value = |part: &str| {
         let line = |line: &str| {
             let value = line.strip_prefix(histogram)?.strip_prefix(part)?;
@@ -26,7 +29,7 @@ pub(crate) fn total(metrics: &str, histogram: &str) -> Option<Total> {
         };
         metrics.lines().find_map(line)
     };
-    Some(Total {
+    Some(HistogramTotals {
         sum: value("_sum ")?,
         count: value("_count ")?,
     })
@@ -39,11 +42,11 @@ mod tests {
     #[test]
     fn totals() {
         let text = "a_seconds_bucket{le=\"1\"} 3\na_seconds_sum 1.5\na_seconds_count 3\n";
-        let expected = Total {
+        let expected = HistogramTotals {
             sum: 1.5,
             count: 3.0,
         };
-        assert_eq!(total(text, "a_seconds"), Some(expected));
-        assert_eq!(total(text, "a"), None);
+        assert_eq!(histogram_totals(text, "a_seconds"), Some(expected));
+        assert_eq!(histogram_totals(text, "a"), None);
     }
 }

@@ -29,7 +29,7 @@ use etcd_planner::health::alarms;
 
 /// Describes an error without the member's URL, so that members which fail in the same way get the
 /// same text.
-fn describe(error: &EtcdError) -> String {
+fn describe_error(error: &EtcdError) -> String {
     match error {
         EtcdError::Unreachable { detail, .. } => {
             // Drop tonic's generic "transport error" suffix, which adds no information.
@@ -57,7 +57,7 @@ pub(crate) fn has_no_space_alarm(published: &Published) -> bool {
 
 /// Returns the smallest memory limit of any member. During an update, some members still have the
 /// previous limit.
-pub(crate) fn memory_bytes(published: &Published) -> u64 {
+pub(crate) fn min_memory_limit_bytes(published: &Published) -> u64 {
     let placements = published
         .state
         .slots()
@@ -75,15 +75,15 @@ pub(crate) fn database_usage(
         let answer = probe.answer.as_ref().ok()?;
         Some(DatabaseUsage {
             pod: *pod,
-            file: answer.db_size_bytes,
-            in_use: answer.db_size_in_use_bytes,
-            quota: alarms::quota(published.state.slots().get(*pod)?)?,
+            file_bytes: answer.db_size_bytes,
+            used_bytes: answer.db_size_in_use_bytes,
+            quota_bytes: alarms::quota(published.state.slots().get(*pod)?)?,
         })
     })
 }
 
 /// Returns the largest in-use database size of any member, which includes the history of the keys.
-pub(crate) fn used_bytes(published: &Published) -> u64 {
+pub(crate) fn max_db_size_in_use(published: &Published) -> u64 {
     let answers = published.probes.values().flat_map(|probe| &probe.answer);
     answers
         .map(|answer| answer.db_size_in_use_bytes)

@@ -21,18 +21,18 @@ const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Tracks which members may be blocked until the next Raft entry is committed.
 #[derive(Default)]
-pub(super) struct NextEntry {
-    may_wait: BTreeMap<SlotName, bool>,
-    asked: Option<Instant>,
+pub(super) struct UnblockingCommits {
+    may_be_blocked: BTreeMap<SlotName, bool>,
+    last_commit_at: Option<Instant>,
 }
 
-impl NextEntry {
-    pub(super) fn note(&mut self, pod: SlotName, probe: &Probe) {
+impl UnblockingCommits {
+    pub(super) fn record_probe(&mut self, pod: SlotName, probe: &Probe) {
         let may_wait = probe.answer.as_ref().map_or(true, |answer| {
             answer.raft_index.saturating_sub(answer.raft_applied_index)
                 > MAX_UNAPPLIED_ENTRIES
         });
-        self.may_wait.insert(pod, may_wait);
+        self.may_be_blocked.insert(pod, may_wait);
     }
 
     /// Whether a Raft entry should be committed now for one of the running members. Returns `true`
@@ -40,13 +40,13 @@ impl NextEntry {
     pub(super) fn is_due(&mut self, running: &[(SlotName, String)]) -> bool {
         let is_awaited = running
             .iter()
-            .any(|(pod, _)| self.may_wait.get(pod).is_some_and(|it| *it));
+            .any(|(pod, _)| self.may_be_blocked.get(pod).is_some_and(|it| *it));
         let is_due = is_awaited
             && self
-                .asked
+                .last_commit_at
                 .is_none_or(|asked| asked.elapsed() >= COMMIT_INTERVAL);
         if is_due {
-            self.asked = Some(Instant::now());
+            self.last_commit_at = Some(Instant::now());
         }
         is_due
     }
@@ -68,9 +68,9 @@ mod tests {
 
         let running = [(SlotName::of(0), String::new())];
         let is_due = |probe: &Probe, running| {
-            let mut next_entry = NextEntry::default();
-            next_entry.note(SlotName::of(0), healthy);
-            next_entry.note(SlotName::of(0), probe);
+            let mut next_entry = UnblockingCommits::default();
+            next_entry.record_probe(SlotName::of(0), healthy);
+            next_entry.record_probe(SlotName::of(0), probe);
             let is_due = next_entry.is_due(running);
             assert!(!next_entry.is_due(running), "an entry for every question");
             is_due

@@ -16,8 +16,8 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
 use super::client::{self, Client, answer_of_other_cluster};
-use super::next_entry::NextEntry;
-use super::{client_check, describe, overload};
+use super::next_entry::UnblockingCommits;
+use super::{client_check, describe_error, overload};
 use crate::state::clock;
 use crate::state::facts::FactSender;
 use crate::state::published::Published;
@@ -59,7 +59,7 @@ pub(crate) async fn probe_members(
     let mut clients: BTreeMap<SlotName, Connection> = BTreeMap::new();
     let mut asked: BTreeSet<SlotName> = BTreeSet::new();
     let mut rounds: JoinSet<Round> = JoinSet::new();
-    let mut next_entry = NextEntry::default();
+    let mut next_entry = UnblockingCommits::default();
     let mut checked: BTreeMap<SlotName, Instant> = BTreeMap::new();
     let started = Instant::now();
     loop {
@@ -86,7 +86,8 @@ pub(crate) async fn probe_members(
                     .is_none_or(|at| at.elapsed() >= client_check::INTERVAL);
             let round = ask(client.clone(), pod, url, known, is_check_due);
             rounds.spawn(async move {
-                let (round, was_overloaded) = overload::watch(Box::pin(round)).await;
+                let (round, was_overloaded) =
+                    overload::detect_overload(Box::pin(round)).await;
                 Round {
                     was_overloaded,
                     ..round
@@ -111,7 +112,7 @@ pub(crate) async fn probe_members(
                     for round in answers {
                         let pod = round.pod;
                         asked.remove(&pod);
-                        next_entry.note(pod, &round.probe);
+                        next_entry.record_probe(pod, &round.probe);
                         checked.extend(round.check.as_ref().map(|(began, _)| (pod, *began)));
                         round.report(&client).await;
                         clients.extend(round.connection.map(|connection| (pod, connection)));
@@ -152,7 +153,7 @@ fn awaits_next_round(published: &Published) -> bool {
             reason,
             WaitingReason::MovingLeader { .. }
                 | WaitingReason::MembershipUnsettled {
-                    why: Cause::ChangeNotShown
+                    why: Cause::MembershipChangeNotListed
                 }
         )
     })
@@ -325,9 +326,9 @@ async fn answer(client: &client::Connection) -> Result<MemberAnswer, NoAnswer> {
         return Ok(answer);
     }
     let is_refused = matches!(error, EtcdError::Permission { .. });
-    let why = match Box::pin(client.http_error_behind(&error)).await {
+    let why = match Box::pin(client.underlying_http_status(&error)).await {
         Some(status) => format!("HTTP {status} on the client port, instead of gRPC"),
-        None => describe(&error),
+        None => describe_error(&error),
     };
     Err(NoAnswer {
         why,

@@ -78,12 +78,12 @@ async fn oldest_revision(
     }
     // Check the result again, because a compaction during the search would make it end at a
     // revision that was never the compaction point.
-    connection.check_retained(retained).await?;
+    connection.check_not_compacted(retained).await?;
     Ok(retained)
 }
 
 async fn is_retained(connection: &Connection, revision: i64) -> Result<bool, EtcdError> {
-    match connection.check_retained(revision).await {
+    match connection.check_not_compacted(revision).await {
         Ok(()) => Ok(true),
         Err(EtcdError::Compacted) => Ok(false),
         Err(error) => Err(error),

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 
 use super::breaker::{Initiator, RequestPermit};
 use super::client::{Client, Connection};
-use super::growth::{self, Purpose};
+use super::growth::{self, SnapshotPurpose};
 use crate::adapters::members::probing::running_members;
 use crate::adapters::members::reading::{Readers, Reading};
 use crate::state::freshness;
@@ -51,7 +51,7 @@ fn serves_out_of_reach(published: &Published) -> usize {
         .filter(|(pod, _)| {
             matches!(
                 published.status.health.serving.get(pod),
-                Some(Serving::Seen(ServingWitness::Executor))
+                Some(Serving::Observed(ServingWitness::Executor))
             )
         })
         .count()
@@ -127,11 +127,11 @@ pub(crate) fn why_no_source(published: &Published) -> String {
     let mut unknown = Vec::new();
     for (pod, serving) in &published.status.health.serving {
         match serving {
-            Serving::NotKnown(_)
-            | Serving::Seen(ServingWitness::Executor | ServingWitness::Refused) => {
-                unknown.push(pod.to_string())
-            }
-            Serving::NotServing(_) | Serving::Seen(ServingWitness::Scheduler) => {}
+            Serving::Unknown(_)
+            | Serving::Observed(
+                ServingWitness::Executor | ServingWitness::SchedulerAuthRejected,
+            ) => unknown.push(pod.to_string()),
+            Serving::NotServing(_) | Serving::Observed(ServingWitness::Scheduler) => {}
         }
     }
     if unknown.is_empty() {
@@ -184,7 +184,7 @@ impl GuardedStream {
     /// Also returns the first piece, and the length of the whole snapshot.
     pub(super) async fn open(
         member: Arc<Connection>,
-        purpose: Purpose,
+        purpose: SnapshotPurpose,
     ) -> Result<(Self, Vec<u8>, u64), EtcdError> {
         let (mut stream, permit) = member.snapshot().await?;
         let first = stream.next().await?.unwrap_or_default();
@@ -199,7 +199,7 @@ impl GuardedStream {
     fn start(
         mut stream: SnapshotStream,
         member: Arc<Connection>,
-        purpose: Purpose,
+        purpose: SnapshotPurpose,
         permit: RequestPermit,
     ) -> Self {
         let (sender, pieces) = mpsc::channel(PIECES_AHEAD);
@@ -217,7 +217,7 @@ impl GuardedStream {
             };
             let end = tokio::select! {
                 end = forward => end,
-                why = Box::pin(growth::watch(&member, length, purpose)) => Err(cancelled(url, &why.to_string())),
+                why = Box::pin(growth::wait_for_excessive_growth(&member, length, purpose)) => Err(cancelled(url, &why.to_string())),
             };
             let _ = sender.send(end).await;
         });
@@ -294,7 +294,7 @@ async fn begin(
         false => status.revision,
     };
     let (stream, first, length) =
-        GuardedStream::open(Arc::new(client), Purpose::Copy).await?;
+        GuardedStream::open(Arc::new(client), SnapshotPurpose::Copy).await?;
     Ok(Begun {
         length,
         stream,
@@ -353,7 +353,7 @@ mod tests {
                 .status
                 .health
                 .serving
-                .insert(follower, Serving::Seen(ServingWitness::Executor));
+                .insert(follower, Serving::Observed(ServingWitness::Executor));
         }
         check(&published, &["etcd-2"]);
         published.state.edit_slots().remove(SlotName::of(0));

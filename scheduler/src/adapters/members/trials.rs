@@ -59,7 +59,7 @@ fn where_to_get(
             archived_in: Some(programs.directory.clone()),
         }));
     }
-    let fetch = source.fetch(programs)?;
+    let fetch = source.fetch_spec(programs)?;
     let file = fetch.uris.into_iter().find(|file| file.output_file == ETCD);
     let sha256 = programs.checksums.get(ETCD);
     Ok(file.zip(sha256).map(|(file, sha256)| TrialProgram {

@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_planner::health::quorum;
-use etcd_planner::model::adoption::{FoundService, FoundTask, NotAdopted};
+use etcd_planner::model::adoption::{AdoptionRefusal, FoundService, FoundTask};
 use etcd_planner::model::offer::FrameworkId;
-use etcd_planner::{Event, PersistedState, Target, adopt, adopt_remaining};
+use etcd_planner::{Event, PersistedState, Target, adopt, adopt_allowing_minority};
 use futures_util::future::join_all;
 use mesos_v1::master::response::get_frameworks::Framework;
 use mesos_v1::{OperatorClient, OperatorError, SubscriptionError, v1};
@@ -54,10 +54,10 @@ pub(crate) struct ServiceFinder {
 /// adopted or bootstrapped until that is decided, because the members would otherwise get different
 /// CAs and options.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum LostState {
+pub(crate) enum StateRecovery {
     /// Not decided yet. Holds the reason to show to the operator, or `None` while the scheduler
     /// itself is still working on it.
-    Undecided(Option<NotAdopted>),
+    Undecided(Option<AdoptionRefusal>),
     NotRestored,
     /// The copy was restored, including its CAs.
     Restored,
@@ -67,7 +67,7 @@ pub(crate) enum LostState {
 enum SearchResult {
     NoService,
     Service(Box<PersistedState>),
-    NotYet(NotAdopted),
+    Inconclusive(AdoptionRefusal),
 }
 
 /// Why the search for an earlier service could not be carried out.
@@ -87,7 +87,7 @@ impl From<OperatorError> for SearchError {
 
 /// Why the scheduler cannot go on to subscribe.
 pub(crate) enum StartupAborted {
-    LoopEnded,
+    EventLoopEnded,
     /// The master permanently refuses to register the service's framework.
     Refused(SubscriptionError),
 }
@@ -97,7 +97,7 @@ impl ServiceFinder {
     /// state with which the scheduler subscribes.
     pub(crate) async fn find_initial_state(
         mut self,
-        mut recovery: watch::Receiver<LostState>,
+        mut recovery: watch::Receiver<StateRecovery>,
         members: &Client,
     ) -> Result<PersistedState, StartupAborted> {
         loop {
@@ -106,17 +106,17 @@ impl ServiceFinder {
             if published.state.has_begun() {
                 return Ok(published.state.clone());
             }
-            if let LostState::Undecided(why) = state {
+            if let StateRecovery::Undecided(why) = state {
                 if let Some(why) = why {
                     self.facts
                         .send_event(Event::NotAdopted(why))
                         .await
-                        .map_err(|_| StartupAborted::LoopEnded)?;
+                        .map_err(|_| StartupAborted::EventLoopEnded)?;
                 }
                 if let Ok(Err(_)) =
                     tokio::time::timeout(RETRY_INTERVAL, recovery.changed()).await
                 {
-                    return Err(StartupAborted::LoopEnded);
+                    return Err(StartupAborted::EventLoopEnded);
                 }
                 continue;
             }
@@ -125,7 +125,7 @@ impl ServiceFinder {
                 self.facts
                     .send_event(Event::Disconnected { why })
                     .await
-                    .map_err(|_| StartupAborted::LoopEnded)?;
+                    .map_err(|_| StartupAborted::EventLoopEnded)?;
             }
             let event = match self.search(&published, &state, members).await {
                 _ if recovery.has_changed().is_ok_and(|has_changed| has_changed) => {
@@ -138,15 +138,15 @@ impl ServiceFinder {
                 }
                 // The operator has asked for a new cluster with `service.new_cluster`, so the
                 // search need not be conclusive.
-                Ok(SearchResult::NotYet(_)) | Err(SearchError::Hidden(_))
+                Ok(SearchResult::Inconclusive(_)) | Err(SearchError::Hidden(_))
                     if published.target.new_cluster =>
                 {
                     return Ok(published.state.clone());
                 }
-                Ok(SearchResult::NotYet(why)) => Event::NotAdopted(why),
+                Ok(SearchResult::Inconclusive(why)) => Event::NotAdopted(why),
                 Err(SearchError::Hidden(what)) => {
                     let principal = self.witness.principal().to_owned();
-                    Event::NotAdopted(NotAdopted::Hidden { what, principal })
+                    Event::NotAdopted(AdoptionRefusal::Hidden { what, principal })
                 }
                 // If the master denies the query, start anyway. Only offers can then reveal what an
                 // earlier service has left behind.
@@ -160,7 +160,7 @@ impl ServiceFinder {
                 Err(SearchError::NoWitness(WitnessError::Refused(error))) => {
                     return Err(StartupAborted::Refused(error));
                 }
-                Err(SearchError::NoWitness(WitnessError::NotYet(why))) => {
+                Err(SearchError::NoWitness(WitnessError::NotRegistered(why))) => {
                     Event::Disconnected { why }
                 }
                 Err(SearchError::NoAnswer(error)) => {
@@ -169,10 +169,10 @@ impl ServiceFinder {
                 }
             };
             let sent = self.facts.send_event(event).await;
-            sent.map_err(|_| StartupAborted::LoopEnded)?;
+            sent.map_err(|_| StartupAborted::EventLoopEnded)?;
             let is_stored = self.published.wait_for(|it| it.state.has_begun());
             if let Ok(Err(_)) = tokio::time::timeout(RETRY_INTERVAL, is_stored).await {
-                return Err(StartupAborted::LoopEnded);
+                return Err(StartupAborted::EventLoopEnded);
             }
         }
     }
@@ -202,7 +202,7 @@ impl ServiceFinder {
     async fn search(
         &mut self,
         published: &Published,
-        recovery: &LostState,
+        recovery: &StateRecovery,
         members: &Client,
     ) -> Result<SearchResult, SearchError> {
         let own_framework_id = published.state.framework_id();
@@ -227,7 +227,9 @@ impl ServiceFinder {
             );
             // This fails only if the event loop has ended.
             let _ = self.facts.send_event(Event::Disconnected { why }).await;
-            return Ok(SearchResult::NotYet(NotAdopted::HasScheduler(id)));
+            return Ok(SearchResult::Inconclusive(AdoptionRefusal::HasScheduler(
+                id,
+            )));
         }
         let task_list = self.master.get_tasks().await?;
         if hidden::are_tasks_hidden(&frameworks, &task_list) {
@@ -235,7 +237,7 @@ impl ServiceFinder {
         }
         let mut tasks = task_list.tasks;
         tasks.extend(task_list.unreachable_tasks);
-        tasks.retain(found::is_member);
+        tasks.retain(found::is_live_member_task);
         let belongs_to = |task: &v1::Task, info: &v1::FrameworkInfo| {
             Some(&task.framework_id) == info.id.as_ref()
         };
@@ -255,9 +257,9 @@ impl ServiceFinder {
             infos.filter(|info| tasks.iter().any(|task| belongs_to(task, info)));
         let framework = match (running.next(), running.next()) {
             (None, _) if !unregistered_hosts.is_empty() => {
-                return Ok(SearchResult::NotYet(NotAdopted::AgentsNotRegistered(
-                    unregistered_hosts.join(", "),
-                )));
+                return Ok(SearchResult::Inconclusive(
+                    AdoptionRefusal::AgentsNotRegistered(unregistered_hosts.join(", ")),
+                ));
             }
             (None, _) if published.target.new_cluster => {
                 self.release_reported_leftovers(&published.state).await?;
@@ -267,7 +269,9 @@ impl ServiceFinder {
             (Some(one), None) => one,
             (Some(one), Some(other)) => {
                 let ids = format!("{}, {}", id(one), id(other));
-                return Ok(SearchResult::NotYet(NotAdopted::SeveralFrameworks(ids)));
+                return Ok(SearchResult::Inconclusive(
+                    AdoptionRefusal::SeveralFrameworks(ids),
+                ));
             }
         };
         let tasks: Vec<v1::Task> = tasks
@@ -302,12 +306,12 @@ impl ServiceFinder {
                     if !unregistered_hosts.is_empty()
                         && state.slots().values().any(|it| it.placement().is_none()) =>
                 {
-                    SearchResult::NotYet(NotAdopted::AgentsNotRegistered(
+                    SearchResult::Inconclusive(AdoptionRefusal::AgentsNotRegistered(
                         unregistered_hosts.join(", "),
                     ))
                 }
                 Ok(Some(state)) => SearchResult::Service(Box::new(state)),
-                Err(why) => SearchResult::NotYet(why),
+                Err(why) => SearchResult::Inconclusive(why),
             },
         )
     }
@@ -318,14 +322,14 @@ impl ServiceFinder {
         &self,
         state: &PersistedState,
     ) -> Result<(), OperatorError> {
-        if state.shown_as_left().is_empty() {
+        if state.reported_leftover_reservations().is_empty() {
             return Ok(());
         }
         let leftovers = unused::find(&self.master, &self.published).await?;
         let reported = leftovers
             .into_iter()
-            .filter(|it| state.shown_as_left().contains(&it.id));
-        for leftover in reported.filter_map(IdleReservation::if_removed) {
+            .filter(|it| state.reported_leftover_reservations().contains(&it.id));
+        for leftover in reported.filter_map(IdleReservation::into_freeable_if_removed) {
             unused::free(&self.master, &leftover).await?;
         }
         Ok(())
@@ -337,12 +341,12 @@ impl ServiceFinder {
         &self,
         view: &FrameworkView<'_>,
         published: &Published,
-        recovery: &LostState,
+        recovery: &StateRecovery,
         members: &Client,
-    ) -> Result<Option<PersistedState>, NotAdopted> {
-        let mut found = view.service(&published.target);
+    ) -> Result<Option<PersistedState>, AdoptionRefusal> {
+        let mut found = view.found_service(&published.target);
         if found.tasks.len() < view.tasks.len() {
-            return Err(NotAdopted::MemberVolumesUnknown);
+            return Err(AdoptionRefusal::MemberVolumesUnknown);
         }
         if found.reservations.is_empty() {
             return Ok(None);
@@ -350,8 +354,8 @@ impl ServiceFinder {
         let urls = view.client_urls();
         let needs_cas =
             self.had_cas && urls.iter().any(|url| url.starts_with("https://"));
-        if needs_cas && *recovery != LostState::Restored {
-            return Err(NotAdopted::CasMissing(found.framework_id));
+        if needs_cas && *recovery != StateRecovery::Restored {
+            return Err(AdoptionRefusal::CasMissing(found.framework_id));
         }
         let answers =
             join_all(urls.iter().map(|url| probing::ask_once(members, url))).await;
@@ -362,11 +366,11 @@ impl ServiceFinder {
             && found.answers.is_empty()
             && may_have_quorum(&found, &published.target)
         {
-            return Err(NotAdopted::CasMissing(found.framework_id));
+            return Err(AdoptionRefusal::CasMissing(found.framework_id));
         }
         let target = (&published.target_id, &published.target);
         if published.state.may_adopt_minority() {
-            adopt_remaining(&found, target, clock::monotonic()).map(Some)
+            adopt_allowing_minority(&found, target, clock::monotonic()).map(Some)
         } else {
             adopt(&found, target, clock::monotonic()).map(Some)
         }

@@ -48,7 +48,7 @@ impl MesosCredentialFile {
     }
 
     /// Updates the credential whenever the file changes. Never returns.
-    pub(crate) async fn follow(self) {
+    pub(crate) async fn follow_file(self) {
         let mut changes = Changes::subscribe();
         loop {
             self.credential.replace_with(&self.file.current());

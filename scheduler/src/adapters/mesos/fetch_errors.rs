@@ -14,17 +14,17 @@ use etcd_planner::model::state::TargetId;
 use mesos_v1::OperatorClient;
 use tokio::sync::watch;
 
-use super::log_lines::Writer;
+use super::log_lines::LogWriter;
 use super::logs::LogReader;
 use crate::state::published::PublishedReceiver;
 
 /// The text that Mesos puts into the task status (`FetcherProcess::run`), and in front of the URL
 /// in the fetcher's log (`main` of `launcher/fetcher.cpp`).
-pub(crate) const FETCH_FAILED: &str = "Failed to fetch";
+pub(crate) const FETCH_FAILED_MESSAGE: &str = "Failed to fetch";
 
 /// How many lines at the end of the log are searched. The error is the fetcher's last output, but
 /// the agent may append a few lines.
-const LAST_LINES: usize = 10;
+const SEARCHED_LINE_COUNT: usize = 10;
 
 /// For each pod, the target (configuration) of its last launch whose fetch failed, and a
 /// description of the error.
@@ -45,7 +45,8 @@ pub(crate) async fn watch_fetches(
                 continue;
             };
             let end = launch.end.as_ref();
-            let has_fetch_failed = end.is_some_and(|end| end.why.contains(FETCH_FAILED));
+            let has_fetch_failed =
+                end.is_some_and(|end| end.why.contains(FETCH_FAILED_MESSAGE));
             if !has_fetch_failed {
                 continue;
             }
@@ -57,9 +58,12 @@ pub(crate) async fn watch_fetches(
                 master,
                 published: &published,
                 pod,
-                writer: Writer::Executor,
+                writer: LogWriter::Executor,
             };
-            let lines = reader.last_lines(LAST_LINES).await.unwrap_or_default();
+            let lines = reader
+                .last_lines(SEARCHED_LINE_COUNT)
+                .await
+                .unwrap_or_default();
             let error = describe(&lines, &published.target);
             errors.send_modify(|errors| {
                 errors.remove(&pod);
@@ -72,7 +76,7 @@ pub(crate) async fn watch_fetches(
 /// Finds the fetcher's error in the log, and describes it with the option that supplied the URL.
 /// Passwords, signatures and secret paths have already been redacted from `lines`.
 fn describe(lines: &[String], target: &Target) -> Option<String> {
-    let start = format!("{FETCH_FAILED} '");
+    let start = format!("{FETCH_FAILED_MESSAGE} '");
     let (url, cause) = lines
         .iter()
         .rev()
@@ -100,7 +104,7 @@ fn describe(lines: &[String], target: &Target) -> Option<String> {
         None => "scheduler.advertise_url",
     };
     Some(format!(
-        "{FETCH_FAILED} {url}, of the option {option}: {cause}"
+        "{FETCH_FAILED_MESSAGE} {url}, of the option {option}: {cause}"
     ))
 }
 

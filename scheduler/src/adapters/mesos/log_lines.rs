@@ -13,7 +13,7 @@ use crate::adapters::artifacts::ARTIFACT_PATH;
 /// The process whose log lines are requested. Lines of unknown origin, such as the output of a
 /// crash, are shown for both variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Writer {
+pub(crate) enum LogWriter {
     Etcd,
     /// The executor, and the Mesos processes that run before it, such as the fetcher.
     Executor,
@@ -41,32 +41,32 @@ const REDACTED: &str = r#""left out""#;
 /// it gives access to all data.
 pub(crate) fn visible_lines(
     lines: &[u8],
-    writer: Writer,
+    writer: LogWriter,
     restore_from: Option<&str>,
 ) -> Vec<String> {
     let lines = lines.split_inclusive(|byte| *byte == b'\n');
     let lines = lines.map(String::from_utf8_lossy);
-    let lines = lines.filter(|line| is_wanted(line, writer));
+    let lines = lines.filter(|line| belongs_to_writer(line, writer));
     lines
         .map(|line| redact_secrets(line.trim_end(), restore_from))
         .collect()
 }
 
-fn is_wanted(line: &str, writer: Writer) -> bool {
+fn belongs_to_writer(line: &str, writer: LogWriter) -> bool {
     let line = line.trim_end();
     let (is_from_etcd, is_from_executor) =
-        (line.starts_with(ETCD_LINE_PREFIX), is_of_executor(line));
+        (line.starts_with(ETCD_LINE_PREFIX), is_executor_line(line));
     // Log rotation may split one of etcd's lines across two files. The second half is dropped,
     // since it could contain a secret whose field name was cut off.
     let is_split_remainder = !is_from_etcd && !is_from_executor && line.ends_with('}');
     !is_split_remainder
         && match writer {
-            Writer::Etcd => !is_from_executor,
-            Writer::Executor => !is_from_etcd,
+            LogWriter::Etcd => !is_from_executor,
+            LogWriter::Executor => !is_from_etcd,
         }
 }
 
-fn is_of_executor(line: &str) -> bool {
+fn is_executor_line(line: &str) -> bool {
     let mut words = line.split_whitespace();
     let mut word = || words.next().unwrap_or_default();
     let (first, second) = (word(), word());
@@ -151,10 +151,10 @@ pub(crate) fn whole_lines(chunk: &[u8], is_first: bool, is_last: bool) -> Range<
 
 /// Walks backwards through a `chunk` of a log file, and decrements `remaining` for each line of
 /// `writer` until it reaches zero. Returns the offset of the last line visited.
-pub(crate) fn count_back(
+pub(crate) fn count_lines_backwards(
     chunk: &[u8],
     is_first: bool,
-    writer: Writer,
+    writer: LogWriter,
     remaining: &mut usize,
 ) -> usize {
     let first = first_line_start(chunk, is_first);
@@ -168,7 +168,7 @@ pub(crate) fn count_back(
         let end = before.iter().rposition(|byte| *byte == b'\n');
         let line = end.map_or(first, |end| first + end + 1);
         let text = String::from_utf8_lossy(&chunk[line..begin]);
-        *remaining -= usize::from(is_wanted(&text, writer));
+        *remaining -= usize::from(belongs_to_writer(&text, writer));
         begin = line;
     }
     begin
@@ -184,7 +184,8 @@ mod tests {
     fn who_wrote_a_line() {
         #[track_caller]
         fn check(line: &str, is_from_etcd: bool, is_from_executor: bool) {
-            let found = [Writer::Etcd, Writer::Executor].map(|it| is_wanted(line, it));
+            let found = [LogWriter::Etcd, LogWriter::Executor]
+                .map(|it| belongs_to_writer(line, it));
             assert_eq!(found, [is_from_etcd, is_from_executor], "{line}");
         }
         check(r#"{"level":"info","msg":"ready"}"#, true, false);
@@ -268,8 +269,9 @@ mod tests {
         #[track_caller]
         fn check(chunk: &str, is_first: bool, wanted: usize, expected: (&str, usize)) {
             let mut left = wanted;
-            let writer = Writer::Etcd;
-            let begin = count_back(chunk.as_bytes(), is_first, writer, &mut left);
+            let writer = LogWriter::Etcd;
+            let begin =
+                count_lines_backwards(chunk.as_bytes(), is_first, writer, &mut left);
             assert_eq!((&chunk[begin..], left), expected, "{chunk:?} {wanted}");
         }
         check("a\nb\nc\n", true, 2, ("b\nc\n", 0));

@@ -17,11 +17,11 @@ use serde::Deserialize;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::log_lines::{self, Writer};
+use super::log_lines::{self, LogWriter};
 use crate::state::published::Published;
 
 /// Limits how many logs are read concurrently. Each read needs a few hundred kilobytes of memory.
-static READERS: Semaphore = Semaphore::const_new(8);
+static READ_PERMITS: Semaphore = Semaphore::const_new(8);
 
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for reading the remaining lines of an earlier launch. It is short, because the agent
@@ -48,7 +48,7 @@ pub(crate) enum LogError {
     #[error(
         "The scheduler does not know the address of any agent yet. Try again in a minute."
     )]
-    NotListed,
+    AgentsNotListed,
     /// The pod's agent is not in the master's list of agents.
     #[error(
         "Agent {0} is not connected to Mesos. Its logs can be read when the agent is back."
@@ -60,7 +60,7 @@ pub(crate) enum LogError {
         "Agent {0} demands a credential that it knows. Set scheduler.mesos_credential, and allow \
          its principal on the agents."
     )]
-    Credential(Hostname),
+    Unauthenticated(Hostname),
     /// The agent has answered 403, because its ACLs deny access to the sandbox.
     #[error(
         "Agent {0} does not let the scheduler read logs. Allow service.principal in the ACL \
@@ -168,7 +168,7 @@ pub(crate) struct LogPage {
     /// The cursor at which the next request continues.
     pub(crate) next: LogCursor,
     /// Whether more lines are already available at `next`.
-    pub(crate) more: bool,
+    pub(crate) has_more: bool,
     /// Whether `next` points into the log of a newer launch of the pod.
     pub(crate) restarted: bool,
 }
@@ -181,7 +181,7 @@ pub(crate) struct LogReader<'a> {
     pub(crate) published: &'a Published,
     pub(crate) pod: SlotName,
     /// Selects the lines of etcd or those of the executor.
-    pub(crate) writer: Writer,
+    pub(crate) writer: LogWriter,
 }
 
 impl LogReader<'_> {
@@ -193,8 +193,8 @@ impl LogReader<'_> {
     pub(crate) async fn read(&self, start: LogStart) -> Result<LogPage, LogError> {
         let reading = async {
             // `acquire` cannot fail, since the semaphore is never closed.
-            let _permit = READERS.acquire().await;
-            self.read_now(start).await
+            let _permit = READ_PERMITS.acquire().await;
+            self.read_without_timeout(start).await
         };
         let log_page = timeout(READ_TIMEOUT, reading).await;
         log_page.unwrap_or_else(|_| Err(self.timeout_error(READ_TIMEOUT)))
@@ -212,7 +212,7 @@ impl LogReader<'_> {
             let log_page = self.read(start).await?;
             lines.extend(log_page.lines);
             lines.drain(..lines.len().saturating_sub(count));
-            if !log_page.more {
+            if !log_page.has_more {
                 return Ok(lines);
             }
             start = LogStart::After(log_page.next);
@@ -231,7 +231,7 @@ impl LogReader<'_> {
         self.published.state.slots().get(self.pod)?.launch()
     }
 
-    async fn read_now(&self, start: LogStart) -> Result<LogPage, LogError> {
+    async fn read_without_timeout(&self, start: LogStart) -> Result<LogPage, LogError> {
         let launch = self.launch();
         let is_of_launch = |cursor: &LogCursor| {
             launch.is_some_and(|it| it.executor_id == cursor.executor)
@@ -239,7 +239,7 @@ impl LogReader<'_> {
         if let LogStart::After(cursor) = &start
             && !is_of_launch(cursor)
         {
-            return self.after_other_launch(cursor, launch).await;
+            return self.read_earlier_launch(cursor, launch).await;
         }
         let launch = launch.ok_or(LogError::NotLaunched(self.pod))?;
         let beginning = LogCursor::beginning(launch);
@@ -259,14 +259,14 @@ impl LogReader<'_> {
         let is_starting = !has_ended && state != Some("TASK_RUNNING");
         match log_page {
             Some(log_page) => Ok(log_page),
-            None if is_starting => Ok(sandbox.part(Vec::new(), beginning, false)),
+            None if is_starting => Ok(sandbox.log_page(Vec::new(), beginning, false)),
             None => Err(LogError::Deleted(self.pod, sandbox.agent.hostname.clone())),
         }
     }
 
     /// Continues at a cursor that points into an earlier launch of the pod. Returns the remaining
     /// lines of that launch, or, if there are none, a cursor to the start of the current launch.
-    async fn after_other_launch(
+    async fn read_earlier_launch(
         &self,
         cursor: &LogCursor,
         launch: Option<&Launch>,
@@ -279,7 +279,7 @@ impl LogReader<'_> {
         let rest = timeout(EARLIER_LAUNCH_TIMEOUT, rest).await;
         match (rest, launch) {
             (Ok(Ok(Some(log_page))), _) if log_page.next != *cursor => Ok(LogPage {
-                more: true,
+                has_more: true,
                 ..log_page
             }),
             (_, Some(launch)) => {
@@ -287,7 +287,7 @@ impl LogReader<'_> {
                 let sandbox = self.sandbox(&beginning)?;
                 Ok(LogPage {
                     restarted: true,
-                    ..sandbox.part(Vec::new(), beginning, true)
+                    ..sandbox.log_page(Vec::new(), beginning, true)
                 })
             }
             // The pod has no launch, since it is waiting for its next reservation.
@@ -295,16 +295,20 @@ impl LogReader<'_> {
                 host: self.host(&cursor.agent),
                 lines: Vec::new(),
                 next: cursor.clone(),
-                more: false,
+                has_more: false,
                 restarted: false,
             }),
         }
     }
 
     fn sandbox(&self, cursor: &LogCursor) -> Result<Sandbox<'_>, LogError> {
-        let agents = self.published.agents.as_ref().ok_or(LogError::NotListed)?;
+        let agents = self
+            .published
+            .agents
+            .as_ref()
+            .ok_or(LogError::AgentsNotListed)?;
         let framework = self.published.state.framework_id();
-        let framework = framework.ok_or(LogError::NotListed)?;
+        let framework = framework.ok_or(LogError::AgentsNotListed)?;
         let agent = agents
             .get(&cursor.agent)
             .filter(|it| !it.address.is_empty());
@@ -335,7 +339,7 @@ impl LogReader<'_> {
 /// The Mesos sandbox of one launch of a pod.
 struct Sandbox<'a> {
     master: &'a OperatorClient,
-    writer: Writer,
+    writer: LogWriter,
     restore_from: Option<&'a str>,
     agent: &'a AgentFacts,
     directory: String,
@@ -352,12 +356,12 @@ struct FileChunk {
 }
 
 impl Sandbox<'_> {
-    fn part(&self, lines: Vec<String>, next: LogCursor, more: bool) -> LogPage {
+    fn log_page(&self, lines: Vec<String>, next: LogCursor, more: bool) -> LogPage {
         LogPage {
             host: self.agent.hostname.clone(),
             lines,
             next,
-            more,
+            has_more: more,
             restarted: false,
         }
     }
@@ -378,7 +382,7 @@ impl Sandbox<'_> {
             Ok(answer) => answer,
             Err(OperatorError::Refused { status: 404, .. }) => return Ok(None),
             Err(OperatorError::Refused { status: 401, .. }) => {
-                return Err(LogError::Credential(agent));
+                return Err(LogError::Unauthenticated(agent));
             }
             Err(OperatorError::Refused { status: 403, .. }) => {
                 return Err(LogError::Forbidden(agent));
@@ -421,7 +425,7 @@ impl Sandbox<'_> {
             while line_count > 0 && end > 0 && chunks < MAX_TAIL_CHUNKS {
                 let from = end.saturating_sub(FILE_PIECE);
                 let chunk = self.read_chunk(file, from..end).await?;
-                let line = log_lines::count_back(
+                let line = log_lines::count_lines_backwards(
                     &chunk,
                     from == 0,
                     self.writer,
@@ -447,11 +451,11 @@ impl Sandbox<'_> {
     ) -> Result<Option<LogPage>, LogError> {
         let &LogCursor { file, offset, .. } = cursor;
         let continue_at =
-            |file, offset| Some(self.part(Vec::new(), cursor.at(file, offset), true));
+            |file, offset| Some(self.log_page(Vec::new(), cursor.at(file, offset), true));
         let size = match (file, self.size(file).await?) {
             (CURRENT_FILE, None) => return Ok(None),
             (CURRENT_FILE, Some(size)) if size == offset => {
-                return Ok(Some(self.part(Vec::new(), cursor.clone(), false)));
+                return Ok(Some(self.log_page(Vec::new(), cursor.clone(), false)));
             }
             // The file has shrunk, so Mesos has rotated the log since the last request.
             (CURRENT_FILE, Some(size)) if size < offset => {
@@ -471,6 +475,6 @@ impl Sandbox<'_> {
         let more = file == ROTATED_FILE || (offset < end && until < size);
         let lines =
             log_lines::visible_lines(&chunk[lines], self.writer, self.restore_from);
-        Ok(Some(self.part(lines, cursor.at(file, end), more)))
+        Ok(Some(self.log_page(lines, cursor.at(file, end), more)))
     }
 }

@@ -48,7 +48,7 @@ impl RolesResponse {
             .map(|(role, (resource, limit))| Headroom {
                 role: role.name.clone(),
                 resource: resource.clone(),
-                left: (limit - role.quota.consumed.get(resource).unwrap_or(&0.0))
+                unused: (limit - role.quota.consumed.get(resource).unwrap_or(&0.0))
                     .max(0.0),
             })
             .collect()
@@ -81,17 +81,21 @@ pub(crate) async fn watch(
             .collect();
         // The list of frameworks can be large, so it is requested only to get the name of a
         // framework that is new in the role.
-        if others.iter().any(|id| !facts.neighbours.contains_key(id)) {
-            facts.neighbours = others.iter().map(|id| (id.clone(), id.clone())).collect();
+        if others
+            .iter()
+            .any(|id| !facts.other_frameworks.contains_key(id))
+        {
+            facts.other_frameworks =
+                others.iter().map(|id| (id.clone(), id.clone())).collect();
             let frameworks = master.get_frameworks().await.unwrap_or_default().frameworks;
             let infos = frameworks
                 .into_iter()
                 .map(|framework| framework.framework_info);
             facts
-                .neighbours
+                .other_frameworks
                 .extend(infos.filter_map(|info| Some((info.id?.value, info.name))));
         }
-        facts.neighbours.retain(|id, _| others.contains(id));
+        facts.other_frameworks.retain(|id, _| others.contains(id));
         publish(facts.clone());
         let _ = timeout(IDLE_INTERVAL, published.wait_for(|now| now.is_waiting())).await;
     }
@@ -111,7 +115,7 @@ mod tests {
             [Headroom {
                 role: "team".into(),
                 resource: "mem".into(),
-                left: 100.0
+                unused: 100.0
             }]
         );
     }

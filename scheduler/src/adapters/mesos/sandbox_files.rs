@@ -20,7 +20,7 @@ use super::translate;
 const AGENT_PORT: u16 = 5051;
 
 /// An agent that sends nothing for this long is considered unreachable.
-const SILENCE_TIMEOUT: Duration = Duration::from_secs(20);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How many directory levels are listed. The files of a backup store are at
 /// `SERVICE/CLUSTER/ID/FILE`.
@@ -30,9 +30,9 @@ const DIRECTORY_LEVELS: usize = 4;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SandboxError {
     #[error("no longer has that sandbox")]
-    Gone,
+    SandboxDeleted,
     #[error("is not connected to Mesos")]
-    Away,
+    AgentNotConnected,
     #[error(
         "demands a credential that it knows. Set service.service_account and its secret, or scheduler.mesos_credential"
     )]
@@ -69,7 +69,7 @@ pub(crate) async fn open_once_logged_in(
             }
         }
     };
-    match timeout(SILENCE_TIMEOUT, logged_in).await {
+    match timeout(IDLE_TIMEOUT, logged_in).await {
         Ok(master) => open(master, host, directory).await,
         Err(_) => Err(SandboxError::Unreadable(
             "the scheduler has no access to Mesos yet".to_owned(),
@@ -95,9 +95,9 @@ async fn open(
             .anonymous(),
     };
     let sizes = list(&agent, directory).await.map_err(|error| match error {
-        OperatorError::Refused { status: 404, .. } => SandboxError::Gone,
+        OperatorError::Refused { status: 404, .. } => SandboxError::SandboxDeleted,
         OperatorError::Refused { status: 403, .. } => SandboxError::Forbidden,
-        _ if address.is_none() => SandboxError::Away,
+        _ if address.is_none() => SandboxError::AgentNotConnected,
         OperatorError::Refused { status: 401, .. } => SandboxError::Unauthenticated,
         error => SandboxError::Unreadable(error.to_string()),
     })?;
@@ -108,7 +108,7 @@ async fn open(
 }
 
 async fn registered_address(master: &OperatorClient, host: &str) -> Option<String> {
-    let listed = timeout(SILENCE_TIMEOUT, agents::list(master))
+    let listed = timeout(IDLE_TIMEOUT, agents::list(master))
         .await
         .ok()?
         .ok()?;
@@ -154,11 +154,11 @@ async fn list(
 
 fn download(agent: AgentFiles, file: String) -> BoxStream<'static, io::Result<Bytes>> {
     let content = async move {
-        let response = timeout(SILENCE_TIMEOUT, agent.download(&file))
+        let response = timeout(IDLE_TIMEOUT, agent.download(&file))
             .await?
             .map_err(io::Error::other)?;
         Ok(stream::try_unfold(response, async |mut response| {
-            let chunk = timeout(SILENCE_TIMEOUT, response.chunk())
+            let chunk = timeout(IDLE_TIMEOUT, response.chunk())
                 .await?
                 .map_err(io::Error::other)?;
             Ok(chunk.map(|chunk| (chunk, response)))

@@ -106,7 +106,7 @@ async fn probe_unknown_members(
             .find_map(found::client_url);
         if let Some(url) = url {
             let answer = timeout(PROBE_TIMEOUT, probing::ask_once(members, url)).await;
-            task.answer = answer.ok().flatten();
+            task.member_response = answer.ok().flatten();
         }
     });
     join_all(probes).await;

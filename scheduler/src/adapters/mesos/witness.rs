@@ -21,7 +21,7 @@ const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) enum WitnessError {
     /// No master has accepted the registration yet. The string is the reason.
-    NotYet(String),
+    NotRegistered(String),
     /// The master has refused the registration permanently.
     Refused(SubscriptionError),
 }
@@ -38,7 +38,7 @@ pub(crate) struct Witness {
 impl Witness {
     /// Creates a temporary framework with the settings of the service's framework in `config`. It
     /// gets another name, so that it is not mistaken for the service.
-    pub(crate) fn of(mut config: SessionConfig) -> Self {
+    pub(crate) fn for_service(mut config: SessionConfig) -> Self {
         let framework = &mut config.framework;
         framework.id = None;
         framework.name.push_str(".starting");
@@ -70,8 +70,8 @@ impl Witness {
             Some(session) => session,
             none => {
                 let started = SchedulerSession::start(self.config.clone());
-                let (_, session) =
-                    started.map_err(|why| WitnessError::NotYet(why.to_string()))?;
+                let (_, session) = started
+                    .map_err(|why| WitnessError::NotRegistered(why.to_string()))?;
                 none.insert(session)
             }
         };
@@ -82,7 +82,7 @@ impl Witness {
                 Err(_) => REGISTRATION_TIMEOUT,
             };
             let Ok(event) = timeout(max_wait, session.recv()).await else {
-                return self.id.clone().map_err(WitnessError::NotYet);
+                return self.id.clone().map_err(WitnessError::NotRegistered);
             };
             match event {
                 Some(SessionEvent::Connected { framework_id, .. }) => {
@@ -102,7 +102,7 @@ impl Witness {
                     self.session = None;
                     let why = "Mesos has removed the temporary discovery framework";
                     self.id = Err(why.to_owned());
-                    return Err(WitnessError::NotYet(why.to_owned()));
+                    return Err(WitnessError::NotRegistered(why.to_owned()));
                 }
                 Some(SessionEvent::Failed { error }) => {
                     return Err(WitnessError::Refused(error));

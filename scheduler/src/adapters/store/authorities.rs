@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{Store, StoreError, TARGET_LIMIT_BYTES};
 
 const KEY: &str = "certificate-authorities-by-key";
-const WHAT: &str = "the CAs";
+const ENTRY_DESCRIPTION: &str = "the CAs";
 const FORMAT: u32 = 1;
 
 #[derive(Serialize, Deserialize)]
@@ -24,7 +24,7 @@ impl Store {
     /// Returns the CAs as one ciphertext per encryption key, or an empty list if there are no CAs.
     pub(crate) fn encrypted_cas(&self) -> Result<Vec<String>, StoreError> {
         let first = self.authorities()?;
-        let stored: Option<Ciphertexts> = self.value(KEY, WHAT)?;
+        let stored: Option<Ciphertexts> = self.value(KEY, ENTRY_DESCRIPTION)?;
         if let Some(stored) = stored
             && stored.format == FORMAT
             && stored.all.first() == first.as_ref()
@@ -42,7 +42,7 @@ impl Store {
         }
         self.put_value(
             KEY,
-            WHAT,
+            ENTRY_DESCRIPTION,
             &Ciphertexts {
                 format: FORMAT,
                 all,

@@ -11,8 +11,8 @@ use super::{Store, StoreError, option_keys};
 /// Returns the part of `options` that a rollback may change. It omits options that this release
 /// does not know, and `scheduler.etcd_dir`, since that path may differ between hosts and a rollback
 /// never changes the binaries.
-pub(super) fn revertible(options: &Value) -> Value {
-    let mut options = option_keys::known(options);
+pub(super) fn revertible_options(options: &Value) -> Value {
+    let mut options = option_keys::without_unknown_keys(options);
     if let Some(Value::Object(scheduler)) = options.get_mut("scheduler") {
         scheduler.remove("etcd_dir");
     }
@@ -27,14 +27,14 @@ fn names_a_binary(change: &Change) -> bool {
     find_option(change.option).is_some_and(OptionRow::names_a_binary)
 }
 
-fn is_set_at_start(change: &Change) -> bool {
+fn is_startup_only(change: &Change) -> bool {
     option_table().any(|row| row.name == change.option && row.change.only_at_start)
 }
 
 impl Store {
     /// Returns the options that `update cancel` restores if the update has not failed, in the
     /// format of an options file.
-    pub(crate) fn options_before(
+    pub(crate) fn options_before_last_change(
         &self,
         state: &PersistedState,
     ) -> Result<Option<Value>, StoreError> {
@@ -50,7 +50,7 @@ impl Store {
         earlier: &TargetId,
         current: &TargetId,
     ) -> Result<Option<Value>, StoreError> {
-        self.options_file(earlier, &self.changes(earlier, current)?)
+        self.options_file(earlier, &self.option_changes(earlier, current)?)
     }
 
     /// Builds an options file from the options that were set explicitly for the target `id`. Each
@@ -61,11 +61,11 @@ impl Store {
         id: &TargetId,
         changes: &[Change],
     ) -> Result<Option<Value>, StoreError> {
-        let Some(mut file) = self.given(id)? else {
+        let Some(mut file) = self.explicit_options(id)? else {
             return Ok(None);
         };
         let values = self.options(id)?.map(|options| options.to_json());
-        for change in changes.iter().filter(|change| is_set_at_start(change)) {
+        for change in changes.iter().filter(|change| is_startup_only(change)) {
             if let (Some(values), Some((section, key))) =
                 (&values, change.option.split_once('.'))
             {
@@ -81,16 +81,17 @@ impl Store {
     ///
     /// A rollback does not count as a change. Otherwise, a second `update cancel` would undo the
     /// first.
-    pub(crate) fn before_last_change(
+    pub(crate) fn target_before_last_change(
         &self,
         earlier: Option<&TargetId>,
         old: &TargetId,
         new: &TargetId,
     ) -> Result<Option<TargetId>, StoreError> {
-        let changes = self.changes(old, new)?;
-        let (Some(old_options), Some(new_options)) =
-            (self.given(old)?, self.options_file(new, &changes)?)
-        else {
+        let changes = self.option_changes(old, new)?;
+        let (Some(old_options), Some(new_options)) = (
+            self.explicit_options(old)?,
+            self.options_file(new, &changes)?,
+        ) else {
             return Ok(None);
         };
         // New binaries come with a package version, which restoring the options cannot roll back.
@@ -108,7 +109,7 @@ impl Store {
     }
 
     /// Returns the options that an operator has changed between two targets.
-    pub(crate) fn changes(
+    pub(crate) fn option_changes(
         &self,
         from: &TargetId,
         to: &TargetId,
@@ -124,7 +125,7 @@ impl Store {
         let binaries = |id| {
             Ok::<_, StoreError>(
                 self.target(id)?
-                    .map(|stored| stored.target.final_programs().clone()),
+                    .map(|stored| stored.target.final_binaries().clone()),
             )
         };
         let has_other_binaries = binaries(from)? != binaries(to)?;
@@ -140,10 +141,13 @@ impl Store {
             .and_then(|stored| option_keys::read(&stored.options).ok()))
     }
 
-    pub(super) fn given(&self, id: &TargetId) -> Result<Option<Value>, StoreError> {
+    pub(super) fn explicit_options(
+        &self,
+        id: &TargetId,
+    ) -> Result<Option<Value>, StoreError> {
         Ok(self
             .target(id)?
-            .and_then(|it| it.given.as_ref().map(revertible)))
+            .and_then(|it| it.given.as_ref().map(revertible_options)))
     }
 }
 
@@ -186,7 +190,7 @@ mod tests {
             let mut before = None;
             for step in ids.windows(2) {
                 before = store
-                    .before_last_change(before.as_ref(), &step[0], &step[1])
+                    .target_before_last_change(before.as_ref(), &step[0], &step[1])
                     .unwrap();
             }
             assert_eq!(

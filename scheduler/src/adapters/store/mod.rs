@@ -54,7 +54,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 pub(crate) use stored_history::HISTORY_LIMIT_BYTES;
-pub(crate) use zookeeper::election::{Readiness, holder as this_scheduler};
+pub(crate) use zookeeper::election::{Readiness, own_holder_name as this_scheduler};
 pub(crate) use zookeeper::servers::resolve as resolve_zookeeper;
 pub(crate) use zookeeper::standbys::StandbyReport;
 pub(crate) use zookeeper::{

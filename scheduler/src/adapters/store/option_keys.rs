@@ -9,7 +9,7 @@ use super::StoredTarget;
 
 /// Returns an options document without the keys that this release does not know. Malformed parts
 /// are kept, so that parsing the result fails.
-pub(crate) fn known(document: &Value) -> Value {
+pub(crate) fn without_unknown_keys(document: &Value) -> Value {
     let Value::Object(sections) = document else {
         return document.clone();
     };
@@ -34,7 +34,7 @@ pub(crate) fn known(document: &Value) -> Value {
 
 /// Parses the stored options of a target, and ignores unknown keys.
 pub(crate) fn read(options: &Value) -> serde_json::Result<Options> {
-    let known = known(options);
+    let known = without_unknown_keys(options);
     // Without any known key, every option would get its default, regardless of what the members run
     // with.
     if known.as_object().is_none_or(serde_json::Map::is_empty) {
@@ -48,7 +48,7 @@ impl StoredTarget {
     /// be read.
     pub(crate) fn given_options(&self) -> GivenOptions {
         let given = self.given.as_ref().and_then(|given| {
-            let text = known(given).to_string();
+            let text = without_unknown_keys(given).to_string();
             GivenOptions::parse(text.as_bytes(), &Origin::Stored).ok()
         });
         given.unwrap_or_default()

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{FormatOnly, Store, StoreError, TARGET_LIMIT_BYTES, Table};
 
 pub(super) const KEY: &str = "partial-restore";
-const WHAT: &str = "the partial restore";
+const ENTRY_DESCRIPTION: &str = "the partial restore";
 const FORMAT: u32 = 3;
 /// The size limit of the entry. It is twice the usual limit, because the entry contains etcd keys,
 /// and JSON escaping can double their length.
@@ -21,7 +21,7 @@ struct Entry {
 }
 
 const DELETIONS_KEY: &str = "partial-restore-deletions";
-const DELETIONS_WHAT: &str = "the record of deleted keys";
+const DELETIONS_DESCRIPTION: &str = "the record of deleted keys";
 const DELETIONS_FORMAT: u32 = 1;
 
 /// The deletions that were recorded for a partial restore. They have a separate entry, because they
@@ -47,7 +47,7 @@ impl Store {
         &self,
         begun_at_ms: u64,
     ) -> Result<Option<Deletions>, StoreError> {
-        match self.value::<DeletionsEntry>(DELETIONS_KEY, DELETIONS_WHAT) {
+        match self.value::<DeletionsEntry>(DELETIONS_KEY, DELETIONS_DESCRIPTION) {
             Ok(Some(entry))
                 if entry.format == DELETIONS_FORMAT
                     && entry.begun_at_ms == begun_at_ms =>
@@ -75,7 +75,7 @@ impl Store {
             begun_at_ms,
             deletions,
         };
-        self.put_value(DELETIONS_KEY, DELETIONS_WHAT, &entry, LIMIT_BYTES)
+        self.put_value(DELETIONS_KEY, DELETIONS_DESCRIPTION, &entry, LIMIT_BYTES)
     }
 
     /// Returns the latest partial restore, or `None` if there has never been one.
@@ -87,9 +87,9 @@ impl Store {
         let Some(json) = self.get(Table::Records, KEY)? else {
             return Ok(None);
         };
-        let FormatOnly { format } = self.parse(WHAT, &json)?;
-        self.check_format(WHAT, format.into(), FORMAT.into())?;
-        Ok(Some(self.parse::<Entry>(WHAT, &json)?.restore))
+        let FormatOnly { format } = self.parse(ENTRY_DESCRIPTION, &json)?;
+        self.check_format(ENTRY_DESCRIPTION, format.into(), FORMAT.into())?;
+        Ok(Some(self.parse::<Entry>(ENTRY_DESCRIPTION, &json)?.restore))
     }
 
     /// Stores `restore` in place of the previous partial restore.
@@ -105,7 +105,7 @@ impl Store {
             format: FORMAT,
             restore,
         };
-        self.put_value(KEY, WHAT, &entry, LIMIT_BYTES)
+        self.put_value(KEY, ENTRY_DESCRIPTION, &entry, LIMIT_BYTES)
     }
 }
 
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     /// A stored partial restore in format 1.
-    const FIRST: &str = r#"{"format": 1, "restore": {
+    const FORMAT_1_ENTRY: &str = r#"{"format": 1, "restore": {
         "order": {"backup": "20261218-014000", "prefix": "/app/", "delete_new": true,
             "drop_ended_leases": false, "cluster_id": "c1", "revision": 7},
         "by": "alice", "begun_at_ms": 1797558000000, "state": "running", "why": null,
@@ -127,7 +127,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let store = Store::open(directory.path()).unwrap();
         let read = |format: u32, fields: &str| {
-            let entry = FIRST
+            let entry = FORMAT_1_ENTRY
                 .replace(r#""format": 1"#, &format!(r#""format": {format}"#))
                 .replace(r#""delete_new""#, &format!(r#"{fields} "delete_new""#));
             store.put(Table::Records, KEY, entry.as_bytes()).unwrap();
@@ -173,7 +173,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let store = Store::open(directory.path()).unwrap();
         assert_eq!(store.partial_restore().unwrap(), None);
-        store.put(Table::Records, KEY, FIRST.as_bytes()).unwrap();
+        store
+            .put(Table::Records, KEY, FORMAT_1_ENTRY.as_bytes())
+            .unwrap();
         let read = store.partial_restore().unwrap().unwrap();
         assert_eq!(read.progress(), "1 of 3 keys written");
         let uncounted = PartialRestore {
@@ -182,10 +184,12 @@ mod tests {
         };
         assert_eq!(uncounted.progress(), "1 key written");
         assert_eq!((read.order.revision, read.order.delete_new), (7, true));
-        let second = FIRST.replace(r#""format": 1"#, r#""format": 2"#).replace(
-            r#""delete_new": true"#,
-            r#""delete_new": false, "more_prefixes": ["/b/"], "only_missing": true"#,
-        );
+        let second = FORMAT_1_ENTRY
+            .replace(r#""format": 1"#, r#""format": 2"#)
+            .replace(
+                r#""delete_new": true"#,
+                r#""delete_new": false, "more_prefixes": ["/b/"], "only_missing": true"#,
+            );
         store.put(Table::Records, KEY, second.as_bytes()).unwrap();
         let order = store.partial_restore().unwrap().unwrap().order;
         assert!(order.only_missing && order.more_prefixes == ["/b/"]);

@@ -10,7 +10,7 @@ use super::{Backend, Store, Table, sealed};
 /// The size limit of the stored events and samples. A ZooKeeper node must be smaller than 1 MB.
 pub(crate) const HISTORY_LIMIT_BYTES: usize = 512 * 1024;
 
-const PAST_KEY: &str = "past";
+const HISTORY_KEY: &str = "past";
 
 impl Store {
     /// Returns the encoded events and samples that the previous scheduler has stored.
@@ -22,7 +22,7 @@ impl Store {
         let sealed = match &self.backend {
             Backend::File(_) => read(self.history_file())?,
             Backend::ZooKeeper(zookeeper) => zookeeper
-                .read(Table::Records, PAST_KEY)
+                .read(Table::Records, HISTORY_KEY)
                 .map_err(io::Error::other)?,
         };
         let unseal = |sealed: Vec<u8>| {
@@ -47,7 +47,7 @@ impl Store {
                 fs::rename(unfinished, self.history_file())
             }
             Backend::ZooKeeper(zookeeper) => zookeeper
-                .write(Table::Records, PAST_KEY, &sealed, |_| Ok(()))
+                .write(Table::Records, HISTORY_KEY, &sealed, |_| Ok(()))
                 .map_err(io::Error::other),
         }
     }
@@ -55,7 +55,7 @@ impl Store {
     /// Returns the path of the file with the events and samples, next to the file of the state
     /// store.
     pub(super) fn history_file(&self) -> PathBuf {
-        self.path.with_extension(PAST_KEY)
+        self.path.with_extension(HISTORY_KEY)
     }
 }
 

@@ -276,7 +276,7 @@ impl ZooKeeper {
         self.check_term()?;
         let held = self.lock()?.0.lock();
         if !held.is_confirmed() {
-            let trouble = held.trouble.clone();
+            let trouble = held.last_error.clone();
             let silent = || Trouble::of("ZooKeeper does not answer");
             return Err(trouble.unwrap_or_else(silent).at(&self.place));
         }
@@ -316,7 +316,7 @@ impl ZooKeeper {
                 // Version 3.4 knows no request by which the library makes a node only if the lock
                 // is held. An empty node says nothing, so anybody may make it.
                 None => {
-                    let acl = repeat(|| acl::of(lock.client(), &parent)).await?;
+                    let acl = repeat(|| acl::read_acl(lock.client(), &parent)).await?;
                     let options = CreateMode::Persistent.with_acls(Acls::new(&acl));
                     match repeat(|| lock.client().create(&path, &[], &options)).await {
                         Ok(_) | Err(Error::NodeExists) => NEW,
@@ -432,7 +432,7 @@ impl Drop for ZooKeeper {
 fn own_nodes() -> impl Iterator<Item = &'static str> {
     Table::ALL.map(Table::name).into_iter().chain([
         super::upgrade::UNUSED_TABLE,
-        standbys::NODE,
+        standbys::STANDBYS_NODE,
         "lock",
     ])
 }
@@ -511,7 +511,7 @@ async fn connect(place: &ZooKeeperPlace) -> Result<Client, Error> {
     let lines = place
         .credentials
         .as_ref()
-        .map(|credentials| credentials.all_seen());
+        .map(|credentials| credentials.all_seen_lines());
     connect_as(place, &lines.unwrap_or_default()).await
 }
 
@@ -579,7 +579,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "etcd:secret\n").unwrap();
         let place = ZooKeeperPlace::new("zk://a:1", Some(file.path()), "etcd").unwrap();
-        assert_eq!(place.credentials.unwrap().all_seen(), ["etcd:secret"]);
+        assert_eq!(place.credentials.unwrap().all_seen_lines(), ["etcd:secret"]);
         let missing = ZooKeeperPlace::new("zk://a:1", Some(Path::new("/none")), "etcd");
         assert!(matches!(missing, Err(StoreError::System { .. })));
         for (text, expected) in [

@@ -19,7 +19,7 @@ pub(super) async fn check(
     published: &PublishedReceiver,
     requested_at: Timestamp,
     bytes: u64,
-    flags: disk_space::Flags<'_>,
+    flags: disk_space::RestoreFlags<'_>,
 ) -> Result<(), String> {
     freshness::wait_for_probes(published).await;
     let mut published = published.clone();
@@ -39,7 +39,7 @@ pub(super) async fn check(
             .state
             .slots()
             .get(pod)
-            .is_some_and(|slot| !slot.notes().host_gone)
+            .is_some_and(|slot| !slot.reservation_flags().host_gone)
     };
     let disks = published
         .disk_room

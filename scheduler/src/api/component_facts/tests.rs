@@ -22,13 +22,13 @@ use crate::samples;
 /// Returns the `doctor` findings for a service with these options, a database of 1,500 MB and a
 /// verified backup.
 fn findings(options: &Options) -> Vec<Finding> {
-    findings_after(options, |_, _| {})
+    findings_with_fault(options, |_, _| {})
 }
 
 /// A function that introduces a fault into a healthy model and its facts.
 type Fault = fn(&mut Model, &mut ComponentFacts);
 
-fn findings_after(options: &Options, fault: Fault) -> Vec<Finding> {
+fn findings_with_fault(options: &Options, fault: Fault) -> Vec<Finding> {
     let mut model = samples::healthy_model();
     model.target = target(options, model.target.program.clone());
     for slot in model.state.edit_slots().values_mut() {
@@ -57,14 +57,15 @@ fn findings_after(options: &Options, fault: Fault) -> Vec<Finding> {
     facts.access.is_state_world_writable =
         scheduler.zookeeper.is_some() && scheduler.zookeeper_credentials.is_none();
     facts.certificates.default_key_file = scheduler.state_dir.join(super::KEY_FILE);
-    facts.rebuild.has_key = scheduler.ca_key_file.is_some()
+    facts.rebuild.has_encryption_key = scheduler.ca_key_file.is_some()
         || options.etcd.tls_ca_key_uri.is_some()
         || !options.etcd.tls_ca_key_secret.is_empty();
     fault(&mut model, &mut facts);
-    DoctorReport::of(samples::conditions(&model, facts), "dcos-etcd").findings
+    DoctorReport::from_conditions(samples::conditions(&model, facts), "dcos-etcd")
+        .findings
 }
 
-fn with(options: &Options, file: &str) -> Options {
+fn with_options_file(options: &Options, file: &str) -> Options {
     GivenOptions::parse(file.as_bytes(), &Origin::Request)
         .unwrap()
         .applied_to(options)
@@ -73,7 +74,8 @@ fn with(options: &Options, file: &str) -> Options {
 #[test]
 fn the_compaction_of_etcd_is_reported_where_it_is_set() {
     let finding = |etcd: &str| {
-        let options = with(&samples::options(), &format!(r#"{{"etcd": {{{etcd}}}}}"#));
+        let options =
+            with_options_file(&samples::options(), &format!(r#"{{"etcd": {{{etcd}}}}}"#));
         let mut findings = findings(&options).into_iter();
         findings.find(|finding| finding.code == "unsafe_compaction")
     };
@@ -102,7 +104,7 @@ fn the_compaction_of_etcd_is_reported_where_it_is_set() {
 fn each_command_is_accepted_and_removes_its_finding() {
     let file = r#"{"node": {"count": 1}, "etcd": {"tls_enabled": true, "use_auto_tls": true},
         "backup": {"schedule": ""}}"#;
-    let mut options = with(&samples::options(), file);
+    let mut options = with_options_file(&samples::options(), file);
     let (mut fixed_findings, checksum) = (Vec::new(), "0".repeat(64));
     while let Some(finding) = findings(&options)
         .into_iter()
@@ -135,7 +137,7 @@ fn each_command_is_accepted_and_removes_its_finding() {
         } else {
             Asked::AtStart
         };
-        let changed = with(&options, &file.to_string());
+        let changed = with_options_file(&options, &file.to_string());
         judge_change(&options, &changed, timing).unwrap();
         let keeps_ca = changed.signer() == options.signer();
         assert!(
@@ -176,7 +178,7 @@ fn commands_for_the_package_use_only_its_options() {
         tls.clone(),
         etcd_config::merged(store, &tls),
     ] {
-        let mut options = with(&samples::options(), &file.to_string());
+        let mut options = with_options_file(&samples::options(), &file.to_string());
         options.scheduler.dcos_url = Some("http://127.0.0.1".to_owned());
         for finding in findings(&options) {
             let mut changed = options.clone();
@@ -202,7 +204,7 @@ fn the_production_examples_leave_only_what_depends_on_the_site() {
         include_str!("../../../../config/examples/production-mesos.json"),
         include_str!("../../../../config/examples/production-dcos.json"),
     ] {
-        let mut options = with(&samples::options(), file);
+        let mut options = with_options_file(&samples::options(), file);
         if options.scheduler.zookeeper.is_none() {
             // Add the defaults that the DC/OS package sets.
             options.scheduler.zookeeper = Some("zk://master.mesos:2181".to_owned());
@@ -234,7 +236,7 @@ fn expiring_certificates_are_found_until_they_are_renewed() {
         });
     }
     let commands = |fault| -> Vec<String> {
-        let found = findings_after(&samples::options(), fault).into_iter();
+        let found = findings_with_fault(&samples::options(), fault).into_iter();
         found
             .filter(|finding| finding.code == "certificate_expires")
             .map(|finding| finding.command)
@@ -251,10 +253,10 @@ fn expiring_certificates_are_found_until_they_are_renewed() {
 fn each_fault_of_the_production_example_adds_its_finding() {
     use Severity::{Serious, Warning};
     let example = include_str!("../../../../config/examples/production-mesos.json");
-    let mut options = with(&samples::options(), example);
+    let mut options = with_options_file(&samples::options(), example);
     let baseline_findings = findings(&options);
     let added_findings = |options: &Options, fault| -> Vec<_> {
-        let all = findings_after(options, fault).into_iter();
+        let all = findings_with_fault(options, fault).into_iter();
         all.filter(|finding| !baseline_findings.contains(finding))
             .map(|finding| (finding.code, finding.severity))
             .collect()
@@ -295,7 +297,7 @@ fn each_fault_of_the_production_example_adds_its_finding() {
 
 #[test]
 fn stalled_disks_explain_an_outage_if_they_cost_the_quorum() {
-    let model = triggers::silent_members();
+    let model = triggers::model_with_silent_members();
     for (fsyncs_ms, advice) in [
         ([6000, 6000], "Stop other work on the disk"),
         ([6000, 200], "Ask a member with"),
@@ -347,7 +349,7 @@ fn an_alarm_is_listed_once() {
 
 /// Returns a healthy model in which the database of `etcd-1` has this file size and this size in
 /// use, both in percent of the quota.
-fn filled(file_percent: u64, in_use_percent: u64) -> Model {
+fn model_with_database_size(file_percent: u64, in_use_percent: u64) -> Model {
     let mut model = samples::healthy_model();
     let quota = model.target.tuning.quota_backend_bytes;
     let probe = model
@@ -363,8 +365,12 @@ fn filled(file_percent: u64, in_use_percent: u64) -> Model {
 
 #[test]
 fn status_warns_from_80_percent_of_the_quota_on() {
-    assert_eq!(causes(&filled(79, 79), Code::DatabaseFillsUp), [""; 0]);
-    let warning = causes(&filled(80, 80), Code::DatabaseFillsUp).concat();
+    assert_eq!(
+        causes(&model_with_database_size(79, 79), Code::DatabaseFillsUp),
+        [""; 0]
+    );
+    let warning =
+        causes(&model_with_database_size(80, 80), Code::DatabaseFillsUp).concat();
     assert!(
         warning.starts_with("The database of etcd-1 fills 80 %"),
         "{warning}"
@@ -373,7 +379,7 @@ fn status_warns_from_80_percent_of_the_quota_on() {
 
 #[test]
 fn a_large_file_with_free_space_is_no_risk_while_history_is_reclaimed() {
-    let mut model = filled(90, 50);
+    let mut model = model_with_database_size(90, 50);
     assert_eq!(causes(&model, Code::DatabaseFillsUp).len(), 1);
 
     model.state.edit_maintenance().reclaim.compaction = Some(Compaction {

@@ -34,7 +34,7 @@ pub(crate) async fn previous_options(
             Rollback::Cancel(options) => Ok(options),
             Rollback::Manual(manual) => {
                 let advice = manual.remedy().text;
-                Err(no_previous(&format!(
+                Err(no_previous_options_error(&format!(
                     "This update cannot be cancelled. {advice}."
                 )))
             }
@@ -48,11 +48,13 @@ pub(crate) async fn previous_options(
     {
         // The last change was refused at startup and never stored, so cancelling would undo an
         // earlier change instead.
-        return Err(no_previous(NOTHING_BEFORE));
+        return Err(no_previous_options_error(NO_PREVIOUS_OPTIONS_MESSAGE));
     }
-    let options =
-        from_store(state, move |store| store.options_before(&persisted)).await?;
-    options.ok_or_else(|| no_previous(NOTHING_BEFORE))
+    let options = from_store(state, move |store| {
+        store.options_before_last_change(&persisted)
+    })
+    .await?;
+    options.ok_or_else(|| no_previous_options_error(NO_PREVIOUS_OPTIONS_MESSAGE))
 }
 
 /// Returns the last options that all members ran with, or `None` if the update to the current
@@ -106,17 +108,17 @@ pub(super) async fn find_rollback(
     state: &ApiState,
     persisted: PersistedState,
 ) -> Result<Rollback, Refusal> {
-    let start_options = Arc::clone(&state.started);
+    let start_options = Arc::clone(&state.start_options);
     from_store(state, move |store| {
         rollback::after_failure(store, &start_options, &persisted)
     })
     .await
 }
 
-const NOTHING_BEFORE: &str = "There are no previous options: nothing was changed yet, or the last \
+const NO_PREVIOUS_OPTIONS_MESSAGE: &str = "There are no previous options: nothing was changed yet, or the last \
                               change was already rolled back, was refused, or brought other binaries. \
                               Use `update start` with the options or the package version that you want.";
 
-fn no_previous(reason: &str) -> Refused {
+fn no_previous_options_error(reason: &str) -> Refused {
     conflict("no_previous", reason)
 }

@@ -30,8 +30,8 @@ pub(crate) fn option_change(change: &Change) -> OptionChange {
     });
     OptionChange {
         option: change.option.to_owned(),
-        from: shown_value(change.option, &change.from),
-        to: shown_value(change.option, &change.to),
+        from: display_value(change.option, &change.from),
+        to: display_value(change.option, &change.to),
         unit: unit_of(change.option).map(str::to_owned),
         class: change.class.as_str().to_owned(),
         meaning: change.class.to_string() + &times.unwrap_or_default(),
@@ -40,7 +40,7 @@ pub(crate) fn option_change(change: &Change) -> OptionChange {
 
 /// Formats an option's value for display. A string in `etcd.extra_flags` is stored split at its
 /// commas, so flags whose values contain commas are joined again.
-fn shown_value(option: &str, value: &Value) -> serde_json::Value {
+fn display_value(option: &str, value: &Value) -> serde_json::Value {
     match value {
         Value::List(items)
             if option == "etcd.extra_flags" && extra_flags::has_split_value(items) =>

@@ -8,7 +8,7 @@ use etcd_planner::changes::rollout::{
     self, AgentTotals, MemberChange, Prerequisite, PreviewContext, Rollout,
 };
 use etcd_planner::model::state::TargetId;
-use etcd_planner::status::{STORE_NOT_IN_FILE, quota_shortage};
+use etcd_planner::status::{STORE_NOT_IN_FILE_ADVICE, quota_shortage};
 use etcd_planner::{Model, PersistedState, Target};
 
 use super::options::option_change;
@@ -32,7 +32,7 @@ pub(super) async fn build(
         &permit.configuration().options,
     );
     let id = StoredTarget::new(permit.configuration(), target.clone()).id();
-    let is_on_dcos = state.started.marathon.app.is_some();
+    let is_on_dcos = state.start_options.marathon.app.is_some();
     let agents = state.agent_list.latest();
     let (mut persisted, current, proposed) = (
         published.state.clone(),
@@ -46,7 +46,7 @@ pub(super) async fn build(
         Ok(persisted)
     })
     .await?;
-    let rollout = predict(
+    let rollout = predict_rollout(
         published,
         persisted,
         agents.as_deref(),
@@ -60,7 +60,7 @@ pub(super) async fn build(
     };
     let mut warnings: Vec<String> = permit.warnings().map(ToString::to_string).collect();
     warnings.extend(rollout.misfits.iter().map(|misfit| misfit.describe(target)));
-    warnings.extend(repeated_update(published, &rollout));
+    warnings.extend(retried_update_warning(published, &rollout));
     warnings.extend(backup_warnings(state, permit).await);
     if is_on_dcos {
         warnings.extend(store_owner_warning(changes, options));
@@ -71,7 +71,7 @@ pub(super) async fn build(
         dry_run,
         changes: changes
             .iter()
-            .map(|change| describe(change, &rollout))
+            .map(|change| describe_change(change, &rollout))
             .collect(),
         restarts_members: !rollout.members.is_empty(),
         order: pods(|_| true),
@@ -79,7 +79,7 @@ pub(super) async fn build(
             changes,
             target,
             &rollout,
-            &state.members,
+            &state.etcd_client,
             published,
         )
         .await,
@@ -111,16 +111,16 @@ pub(super) async fn build(
                     .collect(),
             });
     }
-    preview.waits_for = waits(published, &rollout);
+    preview.waits_for = waiting_reasons(published, &rollout);
     preview
         .waits_for
-        .extend(exceeded_quota(state, published, target, &rollout));
+        .extend(quota_waiting_reason(state, published, target, &rollout));
     Ok(preview)
 }
 
 /// Asks the planner which members the change would restart, replace, add or remove, using a model
 /// that has the proposed target.
-fn predict(
+fn predict_rollout(
     published: &Published,
     mut state: PersistedState,
     agents: Option<&AgentList>,
@@ -136,7 +136,7 @@ fn predict(
         // When the scheduler starts, it does not treat a new URL for the same archive as a change,
         // so the prediction must not either.
         for launch_config in state.launch_configs_mut() {
-            for programs in target.all_programs() {
+            for programs in target.all_binaries() {
                 launch_config.program.adopt(programs);
             }
         }
@@ -164,7 +164,7 @@ fn predict(
 
 /// Describes one changed option. The option table gives its usual effect, which is corrected if the
 /// predicted rollout affects no member, or replaces members without restarting them.
-fn describe(change: &Change, rollout: &Rollout) -> OptionChange {
+fn describe_change(change: &Change, rollout: &Rollout) -> OptionChange {
     let mut described = option_change(change);
     if change.class.restarts_members() {
         if rollout.members.is_empty() {
@@ -177,7 +177,7 @@ fn describe(change: &Change, rollout: &Rollout) -> OptionChange {
 }
 
 /// Returns what the predicted rollout would have to wait for, such as an unhealthy member.
-fn waits(published: &Published, rollout: &Rollout) -> Vec<String> {
+fn waiting_reasons(published: &Published, rollout: &Rollout) -> Vec<String> {
     let changes_members =
         !rollout.members.is_empty() || !rollout.prerequisites.is_empty();
     if changes_members && published.state.is_stopped() {
@@ -198,7 +198,7 @@ fn waits(published: &Published, rollout: &Rollout) -> Vec<String> {
     repairs.chain(prerequisites).collect()
 }
 
-fn exceeded_quota(
+fn quota_waiting_reason(
     state: &ApiState,
     published: &Published,
     proposed: &Target,
@@ -229,22 +229,22 @@ async fn backup_warnings(state: &ApiState, permit: &TargetPermit) -> Vec<String>
     let mut warnings = Vec::from_iter(
         state
             .backups
-            .change_cost(&options.backup, given, target.final_programs().version)
+            .change_cost(&options.backup, given, target.final_binaries().version)
             .await,
     );
     let store = &options.backup.store;
-    if state.started.marathon.app.is_none()
+    if state.start_options.marathon.app.is_none()
         && *store != state.backups.facts().options().store
-        && *store != state.started.options.backup.store
+        && *store != state.start_options.options.backup.store
     {
-        warnings.push(STORE_NOT_IN_FILE.to_owned());
+        warnings.push(STORE_NOT_IN_FILE_ADVICE.to_owned());
     }
     warnings
 }
 
 /// Returns a warning if the change would retry the options of a failed update. Any change does so,
 /// unless it reverts those options.
-fn repeated_update(published: &Published, rollout: &Rollout) -> Option<String> {
+fn retried_update_warning(published: &Published, rollout: &Rollout) -> Option<String> {
     rollout.members.iter().find_map(|member| {
         let slot = published.state.slots().get(member.pod)?;
         let failure = slot.update_failure()?;
@@ -301,9 +301,9 @@ mod tests {
         let mut model = samples::healthy_model();
         model.update_seen(etcd_launch::SlotName::of(1), |seen| seen.set_probe(None));
         let published = samples::published(&model);
-        assert!(waits(&published, &Rollout::default()).is_empty());
+        assert!(waiting_reasons(&published, &Rollout::default()).is_empty());
         model.target.tuning.heartbeat_interval_ms += 1;
-        let waits = waits(&published, &rollout::predict(&model));
+        let waits = waiting_reasons(&published, &rollout::preview_offline(&model));
         assert!(
             waits[0].starts_with("etcd-1 to become healthy"),
             "{waits:?}"

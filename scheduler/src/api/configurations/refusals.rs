@@ -22,7 +22,7 @@ pub(super) fn conflict(code: &str, reason: impl Into<String>) -> Refused {
     response(StatusCode::CONFLICT, code, vec![reason])
 }
 
-pub(super) fn not_understood(errors: LoadErrors) -> Refused {
+pub(super) fn invalid_options_error(errors: LoadErrors) -> Refused {
     let reasons = errors.0.into_iter().map(|error| match &error {
         LoadError::Refused {
             option,

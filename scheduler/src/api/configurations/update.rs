@@ -14,7 +14,7 @@ use etcd_planner::Model;
 use etcd_planner::model::state::{OperationId, TargetId};
 use etcd_planner::status::facts::ManualRollback;
 
-use super::refusals::{conflict, not_understood, refused_by_gate};
+use super::refusals::{conflict, invalid_options_error, refused_by_gate};
 use super::{cancel, etag, preview};
 use crate::adapters::store::StoredTarget;
 use crate::api::refusal::{Answer, Refusal, Refused};
@@ -24,7 +24,8 @@ use crate::controllers::options::rollback::{self, Rollback};
 use crate::controllers::options::stored::configuration_of;
 use crate::controllers::options::{binaries, inspection, proposals, unreadable};
 use crate::options_gate::{
-    self, Configuration, Facts, OptionRefusals, Proposal, ProposalKind, TargetPermit,
+    self, Configuration, OptionRefusals, Proposal, ProposalKind, TargetPermit,
+    ValidationContext,
 };
 use crate::state::commands::{Actor, Command, CommandRefusal};
 use crate::state::published::Published;
@@ -33,7 +34,7 @@ use crate::telemetry::history::largest_database;
 
 /// How many times a change without `If-Match` is attempted if other clients keep changing the
 /// target concurrently.
-const ATTEMPTS: u32 = 3;
+const MAX_ATTEMPTS: u32 = 3;
 
 /// How long to wait before a retry, so that the event loop can publish the target that another
 /// client has set.
@@ -41,7 +42,7 @@ const PUBLICATION_DELAY: Duration = Duration::from_millis(50);
 
 /// Which options a request asks for.
 #[derive(Clone, Copy)]
-pub(crate) enum Requested<'a> {
+pub(crate) enum RequestedOptions<'a> {
     /// Merge this options file into the current options.
     Merge(&'a [u8]),
     /// Replace the current options with this options file.
@@ -52,7 +53,7 @@ pub(crate) enum Requested<'a> {
 }
 
 pub(crate) struct UpdateRequest<'a> {
-    pub(crate) options: Requested<'a>,
+    pub(crate) options: RequestedOptions<'a>,
     pub(crate) dry_run: bool,
     /// The request's headers. Only `If-Match` is read.
     pub(crate) headers: &'a HeaderMap,
@@ -77,11 +78,11 @@ pub(super) async fn put(
     body: Bytes,
 ) -> Answer {
     let options = if previous {
-        Requested::Cancel
+        RequestedOptions::Cancel
     } else if replace {
-        Requested::Replace(&body)
+        RequestedOptions::Replace(&body)
     } else {
-        Requested::Merge(&body)
+        RequestedOptions::Merge(&body)
     };
     let request = UpdateRequest {
         options,
@@ -127,16 +128,16 @@ pub(crate) async fn update(
     let (headers, dry_run) = (request.headers, request.dry_run);
     freshness::wait_for_probes(&state.published).await;
     state.agent_list.renew().await;
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_ATTEMPTS {
         let published = state.published();
         let id = published.target_id.clone();
         let stored = from_store(state, move |store| store.target(&id)).await?;
         let mut current = stored.as_ref().and_then(configuration_of);
         let mut replaces_unreadable = false;
-        if let (None, Some(stored), Requested::Replace(_)) =
+        if let (None, Some(stored), RequestedOptions::Replace(_)) =
             (&current, &stored, request.options)
         {
-            current = Some(unreadable::estimate(stored, &state.started));
+            current = Some(unreadable::estimate(stored, &state.start_options));
             replaces_unreadable = true;
         }
         // On DC/OS, options are normally changed through the package. Replacing unreadable options
@@ -146,12 +147,12 @@ pub(crate) async fn update(
             refuse_on_dcos(state)?;
         }
         if !satisfies_if_match(headers, &published.target_id) {
-            return Err(other_target(published.target_id.clone()));
+            return Err(target_mismatch_error(published.target_id.clone()));
         }
         let Some(current) = current else {
             return Err(conflict("refused", unreadable::ADVICE));
         };
-        let current = current.in_process_of(&state.started.options);
+        let current = current.with_process_options_of(&state.start_options.options);
 
         let proposal =
             Box::pin(propose(state, &published, &current, request.options)).await?;
@@ -183,7 +184,7 @@ pub(crate) async fn update(
         match submit(state, actor, &published, &permit).await? {
             Submission::Accepted => return Ok(preview),
             Submission::Overtaken(id) if headers.contains_key(header::IF_MATCH) => {
-                return Err(other_target(id));
+                return Err(target_mismatch_error(id));
             }
             Submission::Overtaken(_) => tokio::time::sleep(PUBLICATION_DELAY).await,
         }
@@ -192,7 +193,7 @@ pub(crate) async fn update(
 }
 
 fn refuse_on_dcos(state: &ApiState) -> Result<(), Refused> {
-    let Some(app) = &state.started.marathon.app else {
+    let Some(app) = &state.start_options.marathon.app else {
         return Ok(());
     };
     let reason = format!(
@@ -216,19 +217,19 @@ fn satisfies_if_match(headers: &HeaderMap, current_id: &TargetId) -> bool {
         .any(|tag| tag == "*" || tag.trim_matches('"') == current_id.0)
 }
 
-fn other_target(current: TargetId) -> Refused {
-    Refusal::from(CommandRefusal::OtherTarget(current)).into()
+fn target_mismatch_error(current: TargetId) -> Refused {
+    Refusal::from(CommandRefusal::TargetChanged(current)).into()
 }
 
 async fn propose(
     state: &ApiState,
     published: &Published,
     current: &Configuration,
-    requested: Requested<'_>,
+    requested: RequestedOptions<'_>,
 ) -> Result<Proposal, Refused> {
-    let (start_options, current) = (Arc::clone(&state.started), current.clone());
+    let (start_options, current) = (Arc::clone(&state.start_options), current.clone());
     let proposal = match requested {
-        Requested::Merge(options_file) => {
+        RequestedOptions::Merge(options_file) => {
             let mut before_update = None;
             if start_options.marathon.app.is_some() {
                 before_update = cancel::options_before_update(state, published).await?;
@@ -243,14 +244,14 @@ async fn propose(
                 ..proposal
             })
         }
-        Requested::Replace(options_file) => {
+        RequestedOptions::Replace(options_file) => {
             let options_file = options_file.to_vec();
             run_validation(move || {
                 proposals::replace(&start_options, &current, &options_file)
             })
             .await
         }
-        Requested::Cancel => {
+        RequestedOptions::Cancel => {
             let previous_options = cancel::previous_options(state, published)
                 .await?
                 .to_string();
@@ -266,7 +267,7 @@ async fn propose(
             .await
         }
     };
-    proposal.map_err(not_understood)
+    proposal.map_err(invalid_options_error)
 }
 
 /// Tests the binaries, files and backup store that the proposed options name, and then has the
@@ -278,10 +279,13 @@ pub(crate) async fn validate(
     proposal: Proposal,
     dry_run: bool,
 ) -> Result<TargetPermit, OptionRefusals> {
-    let binaries = Box::pin(binaries::requested(
+    let binaries = Box::pin(binaries::for_proposal(
         current,
         &proposal,
-        (&state.started.marathon.package_etcds, &published.state),
+        (
+            &state.start_options.marathon.package_etcds,
+            &published.state,
+        ),
         &state.artifacts,
         dry_run,
     ))
@@ -299,12 +303,12 @@ pub(crate) async fn validate(
     .await;
     let (current, persisted) = (current.clone(), published.state.clone());
     let (platform, largest_database) =
-        (state.started.platform(), largest_database(published));
+        (state.start_options.platform(), largest_database(published));
     Box::pin(run_validation(move || {
-        let context = Facts {
+        let context = ValidationContext {
             platform,
             state: &persisted,
-            largest_database,
+            largest_database_bytes: largest_database,
             findings: &findings,
         };
         options_gate::validate(Some(&current), &proposal, &context)
@@ -317,8 +321,8 @@ pub(crate) async fn validate(
 async fn run_validation<T: Send + 'static>(
     validate: impl FnOnce() -> T + Send + 'static,
 ) -> T {
-    static RUNNING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-    let guard = RUNNING.lock().await;
+    static VALIDATION_LOCK: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let guard = VALIDATION_LOCK.lock().await;
     let task = tokio::task::spawn_blocking(move || {
         // The blocking thread owns the lock, since it keeps running if the client disconnects.
         let _guard = guard;
@@ -373,7 +377,7 @@ pub(crate) async fn submit(
             .collect(),
     };
     match asking::ask_loop(state, actor.clone(), command).await {
-        Err(Refusal::Command(CommandRefusal::OtherTarget(id))) => {
+        Err(Refusal::Command(CommandRefusal::TargetChanged(id))) => {
             return Ok(Submission::Overtaken(id));
         }
         answer => answer?,
@@ -387,7 +391,7 @@ pub(crate) async fn submit(
         .await;
     // Record the options that this scheduler was started with as handled, even if they were
     // refused: the new target supersedes them.
-    let given = state.started.given.to_json();
+    let given = state.start_options.given.to_json();
     from_store(state, move |store| store.put_start_options(&given)).await?;
     let rollback = cancel::find_rollback(state, changed_state).await;
     state.set_rollback(&rollback.unwrap_or(Rollback::Manual(ManualRollback::Unknown)));

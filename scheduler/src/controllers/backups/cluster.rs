@@ -9,7 +9,7 @@ use etcd_admin::counters::WriteCounters;
 use etcd_admin::watching::{AuthStatus, Watch};
 use etcd_admin::{CallLimits, EtcdError, MemberStatus};
 use etcd_backup_service::{
-    Cluster, ClusterView, Donors, Member, MemberSnapshot, RequestLimits,
+    Cluster, ClusterView, Donors, Member, MemberSnapshot, RequestTimeouts,
     VerificationError, VerificationRequest,
 };
 use etcd_keys::report::KeyRemark;
@@ -38,7 +38,7 @@ pub(crate) struct ManagedCluster {
     readers: Readers,
     verification: Arc<VerificationTasks>,
     /// A cache of the last `ClusterView`, with the published state from which it was built.
-    last: Mutex<(Arc<Published>, Arc<ClusterView>)>,
+    cached_view: Mutex<(Arc<Published>, Arc<ClusterView>)>,
 }
 
 impl ManagedCluster {
@@ -55,14 +55,14 @@ impl ManagedCluster {
             members,
             readers,
             verification,
-            last: Mutex::new((first, view)),
+            cached_view: Mutex::new((first, view)),
         }
     }
 }
 
 impl Cluster for ManagedCluster {
     fn view(&self) -> Arc<ClusterView> {
-        let (source, view) = &mut *self.last.lock();
+        let (source, view) = &mut *self.cached_view.lock();
         let latest = Arc::clone(&self.published.borrow());
         if !Arc::ptr_eq(source, &latest) {
             *view = Arc::new(view::cluster_view(&latest));
@@ -93,18 +93,18 @@ impl Cluster for ManagedCluster {
     fn connect<'a>(
         &'a self,
         url: &'a str,
-        limits: RequestLimits,
+        limits: RequestTimeouts,
     ) -> BoxFuture<'a, Result<Box<dyn Member>, EtcdError>> {
         Box::pin(async move {
             let connection = match limits {
-                RequestLimits::Short => self.members.connect(url).await?,
-                RequestLimits::Default => {
+                RequestTimeouts::Short => self.members.connect(url).await?,
+                RequestTimeouts::Default => {
                     self.members
                         .connect_with(url, CallLimits::default())
                         .await?
                 }
             };
-            Ok(Box::new(CheckedMember(connection)) as Box<dyn Member>)
+            Ok(Box::new(MemberConnection(connection)) as Box<dyn Member>)
         })
     }
 
@@ -138,7 +138,7 @@ impl Cluster for ManagedCluster {
                 length: begun.length,
                 revision: begun.revision,
                 version: begun.version,
-                pieces: stream::iter([Ok(begun.first)]).chain(rest).boxed(),
+                chunks: stream::iter([Ok(begun.first)]).chain(rest).boxed(),
                 defragmentation_guard: Box::new(read_guard),
             })
         })
@@ -164,9 +164,9 @@ impl Cluster for ManagedCluster {
 }
 
 /// A connection to one member, whose requests go through the scheduler's safety checks.
-struct CheckedMember(Connection);
+struct MemberConnection(Connection);
 
-impl Member for CheckedMember {
+impl Member for MemberConnection {
     fn status(&self) -> BoxFuture<'_, Result<MemberStatus, EtcdError>> {
         Box::pin(self.0.status())
     }
@@ -176,7 +176,7 @@ impl Member for CheckedMember {
     }
 
     fn check_retained(&self, revision: i64) -> BoxFuture<'_, Result<(), EtcdError>> {
-        Box::pin(self.0.check_retained(revision))
+        Box::pin(self.0.check_not_compacted(revision))
     }
 
     fn count_keys(&self, revision: i64) -> BoxFuture<'_, Result<u64, EtcdError>> {
@@ -210,7 +210,7 @@ impl Member for CheckedMember {
         &'a self,
         writes: &'a [Write],
     ) -> BoxFuture<'a, Result<Result<(), KeyRemark>, EtcdError>> {
-        Box::pin(self.0.write_unchanged(writes))
+        Box::pin(self.0.write_if_unchanged(writes))
     }
 
     fn authentication(&self) -> BoxFuture<'_, Result<AuthStatus, EtcdError>> {

@@ -34,7 +34,7 @@ pub(crate) async fn compare_large_databases(
         }
         let published = Arc::clone(&published.borrow());
         if fit_in_memory(&published) || published.status.health.healthy.len() < 2 {
-            backups.forget_comparison();
+            backups.clear_comparison_error();
             continue;
         }
         let started_at = clock::monotonic_time();

@@ -47,7 +47,7 @@ pub(crate) fn settings(options: &Options, marathon: &Marathon) -> HostSettings {
     let state_dir = &options.scheduler.state_dir;
     let sandbox = marathon.sandbox_with_state(options);
     HostSettings {
-        service: options.service.name.as_str().to_owned(),
+        service_name: options.service.name.as_str().to_owned(),
         state_dir: std::path::absolute(state_dir).unwrap_or_else(|_| state_dir.clone()),
         disk_limit: Some(options.scheduler.disk.0 << 20).filter(|bytes| *bytes > 0),
         sandbox_machine: sandbox
@@ -143,11 +143,11 @@ impl Host for SchedulerHost {
     }
 
     fn announce(&self, event: BackupEvent) {
-        if matches!(event.what, What::BackupFailed { .. }) {
+        if matches!(event.kind, What::BackupFailed { .. }) {
             self.metrics.note_failed_backup();
         }
-        let mut new_event = NewEvent::of_service(event.what).because(event.why);
-        new_event.asked_by = event.asked_by.as_deref().map(Actor::named);
+        let mut new_event = NewEvent::of_service(event.kind).because(event.why);
+        new_event.asked_by = event.requested_by.as_deref().map(Actor::named);
         self.events.add(vec![new_event], clock::now());
     }
 
@@ -161,7 +161,7 @@ impl Host for SchedulerHost {
                 sandbox_files::open_once_logged_in(&self.master, machine, directory)
                     .await;
             opened.map_err(|error| match error {
-                sandbox_files::SandboxError::Gone => SandboxError::Gone,
+                sandbox_files::SandboxError::SandboxDeleted => SandboxError::Gone,
                 error => SandboxError::Unavailable(error.to_string()),
             })
         })

@@ -29,38 +29,38 @@ const ADOPTION_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// What the planner needs to know about backups while no cluster is serving. If this value changes,
 /// the last report is outdated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Request {
+struct BackupQuery {
     /// The ID of the cluster in the persisted state, or `None` if no cluster is formed or it is
     /// being adopted.
-    current: Option<ClusterId>,
+    current_cluster: Option<ClusterId>,
     /// The clusters whose backups have to be read: the current cluster, and the clusters whose data
     /// is on readable volumes.
-    to_compare: BTreeSet<ClusterId>,
+    clusters_to_compare: BTreeSet<ClusterId>,
     /// The status of the continuous backup, which may still add segments for the current cluster.
     recorder: RecorderStatus,
 }
 
-impl Request {
+impl BackupQuery {
     /// Returns what the planner needs at present, or `None` if it needs no list of backups.
-    fn of(published: &Published, backups: &BackupService) -> Option<Self> {
+    fn from_state(published: &Published, backups: &BackupService) -> Option<Self> {
         let state = &published.state;
         let volume_clusters = etcd_planner::clusters_to_compare(&published.model);
         let is_adopting = state.cluster().is_identity_unknown();
         if volume_clusters.is_none() && !is_adopting {
             return None;
         }
-        let current = state.known_cluster();
+        let current = state.formed_cluster_id();
         let mut to_compare = BTreeSet::from_iter(current);
         let is_just_adopted = is_adopting
             && state
-                .adopted()
+                .adopted_at()
                 .is_some_and(|at| published.at.since(at) < ADOPTION_GRACE_PERIOD);
         if !is_just_adopted {
             to_compare.extend(volume_clusters.into_iter().flatten());
         }
-        Some(Request {
-            current,
-            to_compare,
+        Some(BackupQuery {
+            current_cluster: current,
+            clusters_to_compare: to_compare,
             recorder: backups.facts().recorder,
         })
     }
@@ -71,7 +71,7 @@ pub(crate) struct BackupPositionReporter {
     published: PublishedReceiver,
     facts: FactSender,
     /// The last result that was reported to the planner.
-    reported: watch::Sender<StoredBackups>,
+    last_report: watch::Sender<StoredBackups>,
 }
 
 impl BackupPositionReporter {
@@ -84,7 +84,7 @@ impl BackupPositionReporter {
             backups,
             published,
             facts,
-            reported: watch::Sender::new(StoredBackups::Pending),
+            last_report: watch::Sender::new(StoredBackups::Pending),
         }
     }
 
@@ -98,17 +98,17 @@ impl BackupPositionReporter {
         // it.
         self.send(&StoredBackups::Pending).await;
         let mut is_reading = false;
-        let mut last_read: Option<(Instant, Request, Vec<BackupId>)> = None;
+        let mut last_read: Option<(Instant, BackupQuery, Vec<BackupId>)> = None;
         while !self.facts.is_closed() {
             sleep(POLL_INTERVAL).await;
             let published = Arc::clone(&self.published.borrow());
-            let request = Request::of(&published, &self.backups);
+            let request = BackupQuery::from_state(&published, &self.backups);
             if std::mem::replace(&mut is_reading, request.is_some()) != request.is_some()
             {
                 // Reset the result when an outage begins or ends. This report starts the planner's
                 // deadline for reading the backups, and keeps a result from being reused in a later
                 // outage.
-                self.reported.send_replace(StoredBackups::Pending);
+                self.last_report.send_replace(StoredBackups::Pending);
                 self.send(&StoredBackups::Pending).await;
                 last_read = None;
             }
@@ -119,7 +119,7 @@ impl BackupPositionReporter {
             // volume that has been saved and released since.
             let ids = self.backup_ids();
             let is_current =
-                |(at, last, last_ids): &(Instant, Request, Vec<BackupId>)| {
+                |(at, last, last_ids): &(Instant, BackupQuery, Vec<BackupId>)| {
                     *last == request
                         && *last_ids == ids
                         && at.elapsed() < REFRESH_INTERVAL
@@ -127,7 +127,7 @@ impl BackupPositionReporter {
             if last_read.as_ref().is_some_and(is_current) {
                 continue;
             }
-            match Box::pin(self.read(&request)).await {
+            match Box::pin(self.read_and_report(&request)).await {
                 Ok(()) => {}
                 // The catalog has recorded the damage, so the next attempt picks another recovery
                 // point.
@@ -135,7 +135,7 @@ impl BackupPositionReporter {
                     continue;
                 }
                 Err(error) => {
-                    self.report(StoredBackups::Unreadable(error.to_string()))
+                    self.report_if_changed(StoredBackups::Unreadable(error.to_string()))
                         .await
                 }
             }
@@ -152,8 +152,8 @@ impl BackupPositionReporter {
     }
 
     /// Sends `backups` to the planner, unless it equals the last report.
-    async fn report(&self, backups: StoredBackups) {
-        if self.reported.send_replace(backups.clone()) != backups {
+    async fn report_if_changed(&self, backups: StoredBackups) {
+        if self.last_report.send_replace(backups.clone()) != backups {
             self.send(&backups).await;
         }
     }
@@ -168,17 +168,19 @@ impl BackupPositionReporter {
     /// Reports the most advanced recovery point of each cluster, and then reports again with the
     /// Raft positions that `request` asks for. All files of such a recovery point are read, so that
     /// operators are only advised to restore a point that is intact.
-    async fn read(&self, request: &Request) -> Result<(), BackupError> {
+    async fn read_and_report(&self, request: &BackupQuery) -> Result<(), BackupError> {
         self.backups.list_recovery_points(REFRESH_INTERVAL).await?;
         let catalog = self.backups.facts().catalog;
         let (mut backups, points): (Vec<_>, Vec<_>) =
-            best_points(&catalog, request.current).into_iter().unzip();
+            most_advanced_points(&catalog, request.current_cluster)
+                .into_iter()
+                .unzip();
         let is_current =
-            |backup: &StoredBackup| Some(backup.cluster_id) == request.current;
+            |backup: &StoredBackup| Some(backup.cluster_id) == request.current_cluster;
         if let Some((url, why)) = catalog.listing().unreadable_stores.first()
             && !backups.iter().any(is_current)
         {
-            self.report(StoredBackups::Unreadable(format!("{url}: {why}")))
+            self.report_if_changed(StoredBackups::Unreadable(format!("{url}: {why}")))
                 .await;
             return Ok(());
         }
@@ -199,10 +201,11 @@ impl BackupPositionReporter {
                 backup.unstored_changes = Some(why.clone());
             }
         }
-        self.report(StoredBackups::Listed(backups.clone())).await;
+        self.report_if_changed(StoredBackups::Listed(backups.clone()))
+            .await;
 
         for (backup, point) in backups.iter_mut().zip(points) {
-            let needs_position = request.to_compare.contains(&backup.cluster_id);
+            let needs_position = request.clusters_to_compare.contains(&backup.cluster_id);
             if !needs_position || is_growing(backup) || backup.position.is_some() {
                 continue;
             }
@@ -226,13 +229,13 @@ impl BackupPositionReporter {
                     Err(error) => (None, Some(error.to_string())),
                 };
         }
-        self.report(StoredBackups::Listed(backups)).await;
+        self.report_if_changed(StoredBackups::Listed(backups)).await;
         Ok(())
     }
 
     /// Returns what was last reported to the planner about the recovery point `id`.
     fn last_reported(&self, id: &str) -> Option<StoredBackup> {
-        let StoredBackups::Listed(backups) = &*self.reported.borrow() else {
+        let StoredBackups::Listed(backups) = &*self.last_report.borrow() else {
             return None;
         };
         backups.iter().find(|backup| backup.id == id).cloned()
@@ -240,7 +243,7 @@ impl BackupPositionReporter {
 }
 
 /// Returns the most advanced recovery point of each cluster.
-fn best_points(
+fn most_advanced_points(
     catalog: &Catalog,
     current_cluster: Option<ClusterId>,
 ) -> Vec<(StoredBackup, RecoveryPoint)> {
@@ -256,7 +259,9 @@ fn best_points(
             best.push((describe(cluster_id, &point, served_at_ms), point));
         }
     }
-    if let Some((cluster_id, latest)) = current_cluster.zip(catalog.newest_of_current()) {
+    if let Some((cluster_id, latest)) =
+        current_cluster.zip(catalog.latest_of_current_cluster())
+    {
         // If a newer recovery point was skipped but its data may still exist, use that one. Reading
         // it either yields the error to report, or marks it as damaged.
         let point = match Latest::newest_repairable(&latest.skipped) {

@@ -11,15 +11,15 @@ use crate::adapters::credential_file::Changes;
 use crate::adapters::store::{Store, option_keys};
 use crate::state::published::PublishedReceiver;
 
-pub(crate) struct OptionsFollower {
+pub(crate) struct BackupOptionsWatcher {
     pub(crate) backups: Arc<BackupService>,
     pub(crate) published: PublishedReceiver,
     pub(crate) store: Arc<Store>,
     /// The target whose options the backup service is using.
-    pub(crate) applied: Mutex<TargetId>,
+    pub(crate) applied_target: Mutex<TargetId>,
 }
 
-impl OptionsFollower {
+impl BackupOptionsWatcher {
     /// Applies the backup options of each new target. The API handler does that too, but its
     /// request may be interrupted after the event loop has accepted the target.
     pub(crate) async fn run(self: Arc<Self>) {
@@ -28,7 +28,7 @@ impl OptionsFollower {
         published.mark_changed();
         while published.changed().await.is_ok() {
             let id = published.borrow().target_id.clone();
-            if id == *self.applied.lock() {
+            if id == *self.applied_target.lock() {
                 continue;
             }
             let key = id.clone();
@@ -39,7 +39,7 @@ impl OptionsFollower {
                 self.backups
                     .reconfigure(&options.backup, &target.given_options())
                     .await;
-                *self.applied.lock() = id;
+                *self.applied_target.lock() = id;
             }
         }
     }

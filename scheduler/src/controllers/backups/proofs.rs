@@ -12,9 +12,9 @@ use std::time::Duration;
 use etcd_backoff::Backoff;
 use etcd_backup_service::{BackupService, BackupStatus, Durability, ListingProof};
 use etcd_planner::Timestamp;
-use etcd_planner::changes::volumes::save::VolumeState;
+use etcd_planner::changes::volumes::save::SaveState;
 use etcd_planner::model::backup_proof::{
-    BackupCheck, BackupChecks, BackupProof, SLOW_LISTING, Storage,
+    BackupCheck, BackupChecks, BackupProof, SLOW_LISTING_THRESHOLD, Storage,
 };
 use etcd_planner::model::observation::Observation;
 use tokio::time::{sleep, timeout};
@@ -25,12 +25,12 @@ use crate::state::facts::FactSender;
 use crate::state::published::{Published, PublishedReceiver};
 
 /// How long the loops in this module wait for a change before they check again anyway.
-const TICK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The backoff after a failed listing of the backup store.
-const BACKOFF: Backoff = Backoff::from_secs(1, 15);
+const FAILED_LISTING_BACKOFF: Backoff = Backoff::from_secs(1, 15);
 /// The backoff after a listing that was too slow to serve as a proof. It is long, because each
 /// listing takes many requests.
-const SLOW_BACKOFF: Backoff = Backoff::from_secs(15, 600);
+const SLOW_LISTING_BACKOFF: Backoff = Backoff::from_secs(15, 600);
 /// The timeout for each of the two waits in [`confirm_saved_volumes`]. Together they must stay
 /// below the 30 s that the CLI waits for a response.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
@@ -56,7 +56,7 @@ impl ProofReporter {
             let ids = || published.state.backups_of_copies();
             let proof = self
                 .backups
-                .proof(ids())
+                .listing_proof(ids())
                 .filter(|proof| !proof.statuses().is_empty());
             let checks = match &proof {
                 Some(proof) => to_checks(proof.statuses()),
@@ -69,21 +69,21 @@ impl ProofReporter {
             if current != reported {
                 reported = current;
                 let observation = match &proof {
-                    Some(proof) => Observation::BackupProof(to_planner(proof)),
+                    Some(proof) => Observation::BackupProof(to_backup_proof(proof)),
                     None => Observation::VolumeBackups(checks),
                 };
                 self.facts
                     .observe(clock::monotonic_time(), observation)
                     .await;
             }
-            let _ = timeout(TICK, changes.changed()).await;
+            let _ = timeout(POLL_INTERVAL, changes.changed()).await;
         }
     }
 
     /// Lists the backup store whenever a deletion is waiting for a new listing. Also retries a
     /// failed listing for as long as the planner relies on a backup.
     async fn list_on_demand(&self) {
-        let last_listing = || self.backups.proof(std::iter::empty());
+        let last_listing = || self.backups.listing_proof(std::iter::empty());
         let mut published = self.published.clone();
         let mut failures = 0;
         loop {
@@ -95,9 +95,9 @@ impl ProofReporter {
                 None => latest.state.backups_of_copies().next().is_some(),
             };
             if !is_due {
-                if let Ok(Err(_)) = timeout(TICK, published.changed()).await {
+                if let Ok(Err(_)) = timeout(POLL_INTERVAL, published.changed()).await {
                     // The event loop has ended.
-                    sleep(TICK).await;
+                    sleep(POLL_INTERVAL).await;
                 }
                 continue;
             }
@@ -105,9 +105,9 @@ impl ProofReporter {
                 warn!(%error, "cannot list the backups, so no data that relies on one is deleted");
             }
             let backoff = match last_listing() {
-                Some(listing) if listing.duration() <= SLOW_LISTING => None,
-                Some(_) => Some(SLOW_BACKOFF),
-                None => Some(BACKOFF),
+                Some(listing) if listing.duration() <= SLOW_LISTING_THRESHOLD => None,
+                Some(_) => Some(SLOW_LISTING_BACKOFF),
+                None => Some(FAILED_LISTING_BACKOFF),
             };
             failures = if backoff.is_some() { failures + 1 } else { 0 };
             let delay = backoff.map_or(Duration::ZERO, |backoff| backoff.delay(failures));
@@ -122,7 +122,7 @@ impl ProofReporter {
     clippy::disallowed_methods,
     reason = "it has the proof of the backup service"
 )]
-fn to_planner(proof: &ListingProof) -> BackupProof {
+fn to_backup_proof(proof: &ListingProof) -> BackupProof {
     BackupProof::new(
         Timestamp(proof.began_at_ms()),
         proof.duration(),
@@ -161,7 +161,7 @@ pub(crate) async fn confirm_saved_volumes(
     }
     // If the store is slow, the previous listing is used. That is safe, because a deletion needs a
     // fresh proof in any case.
-    let _ = timeout(CONFIRM_TIMEOUT, backups.refresh()).await;
+    let _ = timeout(CONFIRM_TIMEOUT, backups.refresh_listing()).await;
     let mut defects = backups.statuses(saved_ids.iter());
     defects.retain(|_, status| !matches!(status, BackupStatus::Restorable(_)));
     // Wait until `ProofReporter` has reported the defects to the planner, and the published state
@@ -182,7 +182,7 @@ pub(crate) async fn confirm_saved_volumes(
 /// Returns the IDs of the backups of all retained volumes that count as saved.
 fn saved_backups(published: &Published) -> BTreeSet<String> {
     let backups = published.volumes.iter().flat_map(|row| match &row.state {
-        VolumeState::Saved(backups) => backups.as_slice(),
+        SaveState::Saved(backups) => backups.as_slice(),
         _ => &[],
     });
     backups.map(|backup| backup.id.clone()).collect()

@@ -17,7 +17,7 @@ use crate::telemetry::metrics::Metrics;
 
 /// How often the warnings are recomputed even if nothing has changed, since some arise from the
 /// passing of time alone.
-const TICK: Duration = Duration::from_secs(1);
+const RECOMPUTE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the backup service's warnings, plus a warning for each kind of request to etcd that the
 /// circuit breaker has suspended.
@@ -35,7 +35,7 @@ pub(crate) struct BackupReporter {
     pub(crate) events: Arc<EventLog>,
     pub(crate) metrics: Arc<Metrics>,
     /// The codes of the current warnings, for which no further event is added.
-    pub(crate) announced: Mutex<BTreeSet<&'static str>>,
+    pub(crate) announced_codes: Mutex<BTreeSet<&'static str>>,
 }
 
 impl BackupReporter {
@@ -43,7 +43,7 @@ impl BackupReporter {
         let mut changes = self.backups.subscribe();
         loop {
             self.publish();
-            let _ = timeout(TICK, changes.changed()).await;
+            let _ = timeout(RECOMPUTE_INTERVAL, changes.changed()).await;
         }
     }
 
@@ -63,7 +63,7 @@ impl BackupReporter {
         );
 
         let codes = warnings.iter().map(Warning::code).collect();
-        let announced = std::mem::replace(&mut *self.announced.lock(), codes);
+        let announced = std::mem::replace(&mut *self.announced_codes.lock(), codes);
         for warning in warnings {
             let has_own_event =
                 matches!(warning, Warning::Failed(_) | Warning::NotVerified(_));

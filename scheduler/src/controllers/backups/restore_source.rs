@@ -48,7 +48,7 @@ impl RestoreSources {
         must_save: bool,
         without_saving: bool,
     ) -> Result<RestoreSource, BackupError> {
-        let announce = |candidate| self.announce(candidate);
+        let announce = |candidate| self.report_candidate(candidate);
         match self
             .backups
             .prepare_restore(request, must_save, without_saving, &announce)
@@ -60,7 +60,7 @@ impl RestoreSources {
                 let is_same = |source: &RestoreSource| matches!(source, RestoreSource::Backup { id, .. } if *id == checked.id);
                 match self.candidate() {
                     Some(candidate) if is_same(&candidate) => Ok(candidate),
-                    _ => Ok(with_new_path(checked)),
+                    _ => Ok(source_with_random_path(checked)),
                 }
             }
             Err(refusal @ BackupError::ReleasedKeys(_)) => {
@@ -80,8 +80,8 @@ impl RestoreSources {
         }
     }
 
-    fn announce(&self, candidate: RestoreCandidate) {
-        let source = with_new_path(candidate);
+    fn report_candidate(&self, candidate: RestoreCandidate) {
+        let source = source_with_random_path(candidate);
         *self.candidate.lock() = Some(source.clone());
         // If the queue is full and the event is dropped, staging merely begins after the check.
         self.facts
@@ -102,7 +102,7 @@ impl RestoreSources {
     }
 }
 
-fn with_new_path(candidate: RestoreCandidate) -> RestoreSource {
+fn source_with_random_path(candidate: RestoreCandidate) -> RestoreSource {
     // Anyone who knows the path can read all data, so it is random. It is valid only until all
     // members have been restored.
     let secret = Uuid::new_v4().simple();

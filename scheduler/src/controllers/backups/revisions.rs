@@ -18,11 +18,11 @@ use crate::state::clock;
 use crate::state::published::PublishedReceiver;
 
 /// The poll interval while a database uses at least half of its quota.
-const INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The poll interval while all databases use less than half of their quota. The readings then serve
 /// only to tell the age of revisions.
-const IDLE_INTERVAL: Duration = Duration::from_secs(10);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Polls etcd's oldest and newest revision, and reports them to the planner. Runs for as long as
 /// the scheduler does.
@@ -34,11 +34,12 @@ pub(crate) async fn watch_revisions(
     let mut reader = RevisionReader::default();
     let mut last_read_at: Option<Instant> = None;
     loop {
-        sleep(INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
         let published = published.borrow().clone();
-        let is_filling = database_usage(&published).any(|it| it.in_use >= it.quota / 2);
-        let is_due =
-            is_filling || last_read_at.is_none_or(|at| at.elapsed() >= IDLE_INTERVAL);
+        let is_filling =
+            database_usage(&published).any(|it| it.used_bytes >= it.quota_bytes / 2);
+        let is_due = is_filling
+            || last_read_at.is_none_or(|at| at.elapsed() >= IDLE_POLL_INTERVAL);
         if published.target.keeps_history || !is_due {
             continue;
         }
@@ -63,9 +64,9 @@ fn history_reading(facts: &BackupFacts, revisions: Revisions) -> HistoryReading 
     let restore = facts.prefix_restore.as_ref();
     HistoryReading {
         cluster_id: revisions.cluster_id,
-        oldest: revisions.oldest,
-        newest: revisions.newest,
-        recorded: facts.recorded_revision(),
+        oldest_revision: revisions.oldest,
+        newest_revision: revisions.newest,
+        last_backed_up_revision: facts.recorded_revision(),
         is_restoring_prefix: restore.is_some_and(|it| it.state == PartialState::Running),
     }
 }

@@ -19,12 +19,12 @@ use crate::samples;
 
 /// Parses the backup service's entry, and serializes it to JSON again, since the fields of the
 /// parsed value are private.
-fn read(store: &Store) -> Value {
+fn read_backup_entry(store: &Store) -> Value {
     serde_json::to_value(Entry::<PersistedState>::read(store, STATE_KEY).unwrap())
         .unwrap()
 }
 
-fn model(state: &State) -> Model {
+fn load_model(state: &State) -> Model {
     let store = state.open();
     let persisted = store.load().unwrap().unwrap().state;
     let target = store.target(persisted.target()).unwrap().unwrap().target;
@@ -33,8 +33,8 @@ fn model(state: &State) -> Model {
 
 #[test]
 fn the_backup_state_of_1_7_0() {
-    let state = State::with("entries/backup-state.json");
-    let saved = read(&state.open());
+    let state = State::with_entry("entries/backup-state.json");
+    let saved = read_backup_entry(&state.open());
     assert_eq!(saved["store"], NEXT_STORE);
     let stores = saved["stores"].as_object().unwrap();
     assert_eq!(stores.keys().collect::<Vec<_>>(), [FIRST_STORE, NEXT_STORE]);
@@ -57,11 +57,11 @@ fn the_backup_state_of_1_7_0() {
 
 #[test]
 fn what_1_7_0_has_pinned_stays_pinned() {
-    let state = State::with("entries/backup-pins.json");
+    let state = State::with_entry("entries/backup-pins.json");
     let store = state.open();
     store.upgrade_backup_state(0).unwrap();
     let pins: Vec<BackupPin> =
-        from_value(read(&store)["pins"]["unwritten"].take()).unwrap();
+        from_value(read_backup_entry(&store)["pins"]["unwritten"].take()).unwrap();
     let mut expected = [
         BackupPin::new(
             RESTORE_SOURCE,
@@ -77,8 +77,8 @@ fn what_1_7_0_has_pinned_stays_pinned() {
 
 #[test]
 fn a_backup_that_1_7_0_has_begun() {
-    let state = State::with("entries/backup-state.running.json");
-    let saved = read(&state.open());
+    let state = State::with_entry("entries/backup-state.running.json");
+    let saved = read_backup_entry(&state.open());
     let attempt: Backup = from_value(saved["attempt"].clone()).unwrap();
     assert_eq!(attempt.id, BACKUP);
     assert_eq!(attempt.state, BackupState::Running);
@@ -87,8 +87,8 @@ fn a_backup_that_1_7_0_has_begun() {
 
 #[test]
 fn a_volume_that_1_7_0_has_saved_keeps_its_backup() {
-    let state = State::with("entries/retained-volumes.json");
-    let model = model(&state);
+    let state = State::with_entry("entries/retained-volumes.json");
+    let model = load_model(&state);
 
     let mut backups = Vec::new();
     for volume in model.state.left_volumes() {
@@ -119,7 +119,7 @@ fn the_entry_with_pins_is_converted() {
     store.put_sample("backup-pins", sample);
     store.upgrade_backup_state(1000).unwrap();
     assert_eq!(
-        read(&store)["pins"]["unwritten"],
+        read_backup_entry(&store)["pins"]["unwritten"],
         serde_json::json!([
             {"backup": "20261229-070000", "reason": "restore_source", "ends_at_ms": 9, "revision": 7},
             {"backup": "20261229-080000", "reason": "before_upgrade", "ends_at_ms": 9, "target_id": "t1"},

@@ -15,12 +15,12 @@ use crate::state::published::Published;
 
 /// Builds the facts about backups for `status`. `warnings` has the backup service's warnings, and
 /// those of the circuit breaker for requests to members.
-pub(crate) fn of(
+pub(crate) fn collect(
     backups: &BackupFacts,
     warnings: &[Warning],
     published: &Published,
 ) -> BackupStoreFacts {
-    let moved = backups.moved.iter().map(|moved| BackupWarning {
+    let moved = backups.moved_store.iter().map(|moved| BackupWarning {
         kind: BackupWarningKind::Trouble,
         text: moved.to_string(),
     });
@@ -28,15 +28,18 @@ pub(crate) fn of(
         |taken_at_ms| Duration::from_millis(published.at.0.saturating_sub(taken_at_ms));
     BackupStoreFacts {
         newest_age: backups.newest_backup_at_ms().map(age),
-        is_fetching: backups.is_fetching,
-        last_verification: backups.catalog.last_verification(),
+        is_copying_from_old_sandbox: backups.is_fetching,
+        last_verification: backups.catalog.did_last_verification_pass(),
         warnings: moved.chain(warnings.iter().map(classify)).collect(),
-        unencrypted: backups.catalog.unencrypted(),
+        unencrypted_warning: backups.catalog.unencrypted_files_message(),
         newer_safety_backup: newer_safety_backup(backups, published),
         is_migration_incomplete: backups.is_migration_incomplete,
         comparison_error: backups.comparison_error.clone(),
-        prefix_restore: backups.prefix_restore.as_ref().and_then(unfinished),
-        overdue_jobs: backups.overdue_jobs.iter().map(overdue).collect(),
+        prefix_restore: backups
+            .prefix_restore
+            .as_ref()
+            .and_then(unfinished_restore_facts),
+        overdue_jobs: backups.overdue_jobs.iter().map(overdue_job_facts).collect(),
     }
 }
 
@@ -91,7 +94,7 @@ fn newer_safety_backup(backups: &BackupFacts, published: &Published) -> Option<S
     (!is_repeat && !is_merged).then(|| safety_backup.id.clone())
 }
 
-fn unfinished(restore: &PartialRestore) -> Option<PrefixRestoreFacts> {
+fn unfinished_restore_facts(restore: &PartialRestore) -> Option<PrefixRestoreFacts> {
     if matches!(
         restore.state,
         PartialState::Complete | PartialState::Stopped
@@ -105,9 +108,9 @@ fn unfinished(restore: &PartialRestore) -> Option<PrefixRestoreFacts> {
     })
 }
 
-fn overdue(job: &OverdueJob) -> OverdueBackupJob {
+fn overdue_job_facts(job: &OverdueJob) -> OverdueBackupJob {
     OverdueBackupJob {
-        work: job.kind.to_string(),
+        description: job.kind.to_string(),
         cancellation: match &job.kind {
             JobKind::Backup(id) => JobCancellation::DeleteBackup(id.clone()),
             JobKind::RestoreCheck => JobCancellation::StopRestore,
@@ -115,7 +118,7 @@ fn overdue(job: &OverdueJob) -> OverdueBackupJob {
             _ => JobCancellation::Reconfigure,
         },
         deadline: job.deadline,
-        limit: job.limit,
+        abandon_timeout: job.limit,
     }
 }
 
@@ -145,7 +148,7 @@ mod tests {
         let mut restore = PartialRestore::default();
         (restore.order.backup, restore.order.prefix) = ("1".into(), "/secret/".into());
         let facts = BackupStoreFacts {
-            prefix_restore: unfinished(&restore),
+            prefix_restore: unfinished_restore_facts(&restore),
             ..BackupStoreFacts::default()
         };
         let warning = warning(Code::PartialRestore, facts);
@@ -163,7 +166,7 @@ mod tests {
             limit: Duration::from_secs(1800),
         };
         let facts = BackupStoreFacts {
-            overdue_jobs: vec![overdue(&job)],
+            overdue_jobs: vec![overdue_job_facts(&job)],
             ..BackupStoreFacts::default()
         };
         let warning = warning(Code::Overdue, facts);

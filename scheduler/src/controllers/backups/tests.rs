@@ -113,7 +113,7 @@ impl BackupFixture {
         running.result().await.unwrap().manifest
     }
 
-    fn restore(&self) -> PartialRestore {
+    fn prefix_restore(&self) -> PartialRestore {
         self.backups.facts().prefix_restore.unwrap()
     }
 

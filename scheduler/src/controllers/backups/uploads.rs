@@ -3,7 +3,7 @@
 
 use etcd_api::backup_id;
 use etcd_backup_service::{BackupError, BackupService, Upload, VolumeData, VolumeUpload};
-use etcd_launch::volume_jobs::DATABASE_ONLY;
+use etcd_launch::volume_jobs::DATABASE_ONLY_REVISION;
 use etcd_planner::Event;
 use etcd_planner::model::state::{Export, PersistedState, VolumeBackup};
 
@@ -27,15 +27,18 @@ impl ExpectedUpload {
         let export = state
             .export()
             .filter(|export| export.upload.secret == secret)?;
-        let is_database_only = revision == DATABASE_ONLY || export.copy.lacks_wal;
+        let is_database_only =
+            revision == DATABASE_ONLY_REVISION || export.copy.lacks_wal;
         let (pod, etcd_version, data) =
-            if let Some(slot) = state.slot_with(export.volume.id()) {
+            if let Some(slot) = state.slot_with_reservation(export.volume.id()) {
                 let config = state.slots()[slot].last_launch_config();
                 let replacement = replaced_by(state, export);
                 (
                     slot,
                     config.and_then(|config| config.program.version),
-                    VolumeData::Replaced { by: replacement },
+                    VolumeData::Replaced {
+                        replaced_by: replacement,
+                    },
                 )
             } else {
                 let host = export.volume.placement().hostname.to_string();
@@ -90,13 +93,13 @@ impl ExpectedUpload {
 /// Describes the data that has replaced the exported copy's cluster, such as the ID of the restored
 /// backup. The text goes into the manifest of the copy's safety backup.
 fn replaced_by(state: &PersistedState, export: Export<'_>) -> String {
-    let mut replaced = state.replaced().iter();
+    let mut replaced = state.replaced_clusters().iter();
     let replaced =
         replaced.find(|replaced| replaced.cluster_id == export.copy.owner.cluster_id);
     let replaced_by = match replaced.and_then(|replaced| replaced.replaced_by.as_deref())
     {
         Some(backup) => backup,
-        None if state.adopted().is_some() && state.restore().is_none() => {
+        None if state.adopted_at().is_some() && state.restore().is_none() => {
             "unknown data (before the scheduler lost its state)"
         }
         None => "a member's data (a reseed or rollback)",
@@ -142,7 +145,7 @@ mod tests {
                     etcd_version: None,
                     revision: 0,
                     data: VolumeData::Replaced {
-                        by: "a backup".to_owned(),
+                        replaced_by: "a backup".to_owned(),
                     },
                 },
             };

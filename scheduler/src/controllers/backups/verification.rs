@@ -81,7 +81,7 @@ impl VerificationTasks {
         // This fails only when the event loop is gone.
         let _ = self.facts.send_event(Event::VerificationAsked(asked)).await;
 
-        let within = request.start_within;
+        let within = request.start_timeout;
         if self
             .progress_beyond(within, |progress| *progress == Progress::NotStarted)
             .await

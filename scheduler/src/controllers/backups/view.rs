@@ -22,15 +22,15 @@ pub(super) fn cluster_view(published: &Published) -> ClusterView {
         started_at_ms: cluster.since().map(|since| since.0),
         origin: origin(published),
         is_formed: cluster.is_formed(),
-        adopted_at_ms: state.adopted().map(|at| at.0),
+        adopted_at_ms: state.adopted_at().map(|at| at.0),
         has_running_plan: has_requested_work(published),
         is_stopped: cluster
             .shutdown()
             .is_some_and(|shutdown| shutdown.stage != ShutdownStage::BackingUp),
         is_uninstalling: state.uninstall().is_some(),
-        restore: restore(published),
-        members: members(published),
-        etcd: etcd(published),
+        restore: restore_view(published),
+        members: members_view(published),
+        etcd: etcd_settings(published),
         volume_backups: volume_backups(published),
     }
 }
@@ -59,7 +59,7 @@ fn origin(published: &Published) -> ClusterOrigin {
     }
 }
 
-fn restore(published: &Published) -> RestoreView {
+fn restore_view(published: &Published) -> RestoreView {
     let (state, restore) = (&published.state, published.state.restore());
     RestoreView {
         is_running: state.is_restoring(),
@@ -73,20 +73,20 @@ fn restore(published: &Published) -> RestoreView {
     }
 }
 
-fn members(published: &Published) -> MembersView {
+fn members_view(published: &Published) -> MembersView {
     let mut voters = published.status.health.serving.values();
     let has_donor = snapshots::can_be_taken(published, Donors::Healthy);
     MembersView {
         is_any_healthy: !published.status.health.healthy.is_empty(),
-        is_any_serving: voters.any(|serving| matches!(serving, Serving::Seen(_))),
-        reachable: snapshots::watchable(published),
+        is_any_serving: voters.any(|serving| matches!(serving, Serving::Observed(_))),
+        healthy_endpoints: snapshots::watchable(published),
         running_urls: running_members(published)
             .into_iter()
             .map(|(_, url)| url)
             .collect(),
         snapshot_obstacle: (!has_donor).then(|| snapshots::why_no_source(published)),
-        memory_bytes: members::memory_bytes(published),
-        used_bytes: members::used_bytes(published),
+        memory_bytes: members::min_memory_limit_bytes(published),
+        used_bytes: members::max_db_size_in_use(published),
         file_bytes: largest_database(published),
         can_hash_keys: hashing::fit_in_memory(published),
         has_no_space_alarm: members::has_no_space_alarm(published),
@@ -94,18 +94,18 @@ fn members(published: &Published) -> MembersView {
     }
 }
 
-fn etcd(published: &Published) -> EtcdSettings {
+fn etcd_settings(published: &Published) -> EtcdSettings {
     let (state, target) = (&published.state, &published.target);
     let lacks_restore_tool = options_gate::etcd::lacks_restore_tool(&target.program);
     EtcdSettings {
         version: target.program.version,
         restore_obstacle: lacks_restore_tool
-            .then_some(options_gate::etcd::NO_RESTORE_TOOL),
+            .then_some(options_gate::etcd::NO_RESTORE_TOOL_MESSAGE),
         quota_bytes: target.tuning.quota_backend_bytes,
         max_request_bytes: target.tuning.max_request_bytes.unwrap_or_default(),
         has_certificates: target.tls.has_certificates(),
         requires_client_certificates: target.tuning.client_cert_auth,
-        wants_authentication: target.authentication,
+        is_auth_configured: target.authentication,
         may_have_authentication: state.is_authentication_enabled()
             || state.is_authentication_in_doubt(),
         has_managed_root_password: target.root_password.is_some(),

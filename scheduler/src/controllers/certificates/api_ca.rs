@@ -30,7 +30,7 @@ pub(crate) async fn issue(
 
 /// Returns the DNS names and IP addresses (subject alternative names) of the certificate in `file`,
 /// or an empty list if the certificate cannot be read.
-pub(crate) fn names_in(file: &Path) -> Vec<String> {
+pub(crate) fn subject_alt_names(file: &Path) -> Vec<String> {
     let name_to_string = |name: &GeneralName<'_>| match *name {
         GeneralName::DNSName(name) => Some(name.to_owned()),
         GeneralName::IPAddress(bytes) => {

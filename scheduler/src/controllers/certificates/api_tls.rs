@@ -83,7 +83,7 @@ impl Tls {
 
     pub(crate) fn expiry(&self) -> Option<ExpiringApiCertificate> {
         Some(ExpiringApiCertificate {
-            expiry: expiry::expires_soon(&self.files.current().certificates)?,
+            expiry: expiry::first_expiring_soon(&self.files.current().certificates)?,
             file: self.certificate.display().to_string(),
         })
     }

@@ -6,7 +6,7 @@ use x509_parser::time::ASN1Time;
 
 use super::reading;
 
-const DAY: i64 = 24 * 3600;
+const SECONDS_PER_DAY: i64 = 24 * 3600;
 
 /// Returns the earliest expiry time of these PEM certificates, in milliseconds since the Unix
 /// epoch.
@@ -22,7 +22,7 @@ pub(super) fn earliest_expiry_ms(certificates: &[String]) -> Option<u64> {
 
 /// Returns the certificate that expires first, if it has expired or expires in less than
 /// `RENEWAL_DAYS` days.
-pub(crate) fn expires_soon(certificates: &[String]) -> Option<Expiry> {
+pub(crate) fn first_expiring_soon(certificates: &[String]) -> Option<Expiry> {
     let expiry_and_subject = |it: &String| {
         reading::read(it, |it| (it.validity().not_after, it.subject().to_string()))
     };
@@ -32,7 +32,7 @@ pub(crate) fn expires_soon(certificates: &[String]) -> Option<Expiry> {
         let at = not_after.to_string();
         return Some(Expiry::Expired { name, at });
     }
-    let days = (seconds_left / DAY).unsigned_abs();
+    let days = (seconds_left / SECONDS_PER_DAY).unsigned_abs();
     (days < RENEWAL_DAYS).then_some(Expiry::Soon { name, days })
 }
 
@@ -63,7 +63,7 @@ mod tests {
         let expiry_message = |certificates: &[&String]| {
             let certificates: Vec<String> =
                 certificates.iter().copied().cloned().collect();
-            expires_soon(&certificates)
+            first_expiring_soon(&certificates)
                 .map(|expiry| expiry.to_string())
                 .unwrap_or_default()
         };

@@ -40,7 +40,11 @@ impl Certificates {
                 .is_ok_and(|cas| reading::certificates_in(&cas).iter().any(is_trusted))
     }
 
-    pub(crate) fn note_server_name(&self, pod: SlotName, der: &CertificateDer<'_>) {
+    pub(crate) fn record_server_common_name(
+        &self,
+        pod: SlotName,
+        der: &CertificateDer<'_>,
+    ) {
         let name = parse_x509_certificate(der)
             .ok()
             .and_then(|(_, certificate)| {
@@ -84,7 +88,7 @@ impl Certificates {
     }
 
     /// Returns the etcd users whose name is the common name of a member's server certificate.
-    pub(crate) fn users_of_members(&self) -> BTreeSet<String> {
+    pub(crate) fn users_matching_member_certificates(&self) -> BTreeSet<String> {
         self.opened().server_users.clone()
     }
 }

@@ -29,7 +29,7 @@ pub(super) struct IssuanceCheck {
     /// first check.
     inputs: Option<(Authority, Vec<String>)>,
     /// Why members could not use new certificates, or `None` if they could.
-    pub(super) why: Option<String>,
+    pub(super) failure: Option<String>,
 }
 
 impl IssuanceCheck {
@@ -47,10 +47,10 @@ impl IssuanceCheck {
         // Includes a DNS name, because a CA can have name constraints. Every member's certificate
         // has the name `localhost`.
         addresses.push("localhost".to_owned());
-        let inputs = Some((state.authority().clone(), addresses.clone()));
-        if inputs != self.inputs || (is_retry_due && self.why.is_some()) {
+        let inputs = Some((state.ca_state().clone(), addresses.clone()));
+        if inputs != self.inputs || (is_retry_due && self.failure.is_some()) {
             let result = certificates.issue_test_certificates(state, addresses).await;
-            self.why = result.err().map(|why| why.to_string());
+            self.failure = result.err().map(|why| why.to_string());
             self.inputs = inputs;
         }
     }
@@ -74,7 +74,7 @@ impl Certificates {
             signing_request: authorities::request(&KeyPair::generate()?)?,
         };
         let issuance = Wanted {
-            numbers: state.authority().clone(),
+            numbers: state.ca_state().clone(),
             reached_at: addresses,
             extra_names: Vec::new(),
             executor: String::new(),
@@ -90,7 +90,9 @@ impl Certificates {
 /// # Errors
 ///
 /// Fails with the reason if one of the certificates would be rejected.
-pub(super) fn check(issued: &ForMember) -> Result<(), CertificateError> {
+pub(super) fn verify_member_certificates(
+    issued: &ForMember,
+) -> Result<(), CertificateError> {
     let client_ca = &issued.client_authority;
     let server_ca = issued.server_authority.as_ref().unwrap_or(client_ca);
     verify_as_server(&issued.server, server_ca)
@@ -101,7 +103,7 @@ pub(super) fn check(issued: &ForMember) -> Result<(), CertificateError> {
 }
 
 fn verify_as_server(chain_pem: &str, ca_pem: &str) -> Result<(), Error> {
-    let (leaf, intermediates) = chain(chain_pem)?;
+    let (leaf, intermediates) = split_leaf_and_intermediates(chain_pem)?;
     verify_server_cert_signed_by_trust_anchor(
         &ParsedCertificate::try_from(&leaf)?,
         &roots(ca_pem),
@@ -112,7 +114,7 @@ fn verify_as_server(chain_pem: &str, ca_pem: &str) -> Result<(), Error> {
 }
 
 fn verify_as_client(chain_pem: &str, ca_pem: &str) -> Result<(), Error> {
-    let (leaf, intermediates) = chain(chain_pem)?;
+    let (leaf, intermediates) = split_leaf_and_intermediates(chain_pem)?;
     let (roots, provider) = (Arc::new(roots(ca_pem)), Arc::new(default_provider()));
     let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider).build();
     let verifier = verifier.map_err(|why| Error::General(why.to_string()))?;
@@ -120,7 +122,7 @@ fn verify_as_client(chain_pem: &str, ca_pem: &str) -> Result<(), Error> {
     accepted.map(drop)
 }
 
-fn chain(
+fn split_leaf_and_intermediates(
     pem: &str,
 ) -> Result<(CertificateDer<'static>, Vec<CertificateDer<'static>>), Error> {
     let mut all: Vec<_> = certificates(pem).collect();

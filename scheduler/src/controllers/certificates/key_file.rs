@@ -15,13 +15,13 @@ pub(super) const MIN_KEY_BYTES: usize = 32;
 pub(crate) type Key = Vec<u8>;
 
 /// Returns the trimmed lines of `text`, without comments and blank lines.
-pub(super) fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(super) fn key_lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.split(|byte| *byte == b'\n')
         .map(<[u8]>::trim_ascii)
         .filter(|line| !matches!(line, [] | [b'#', ..]))
 }
 
-fn is_valid(line: &[u8]) -> bool {
+fn is_valid_key(line: &[u8]) -> bool {
     line.len() >= MIN_KEY_BYTES && !line.contains(&b' ')
 }
 
@@ -29,11 +29,11 @@ fn is_valid(line: &[u8]) -> bool {
 /// state was lost. The list is never empty.
 pub(super) fn initial_keys(file: &[u8]) -> Result<Vec<Key>, CertificateError> {
     let trimmed_file = file.trim_ascii();
-    let length: usize = lines(file).map(|line| line.len() + 1).sum();
-    if length > 0 && lines(file).all(is_valid) {
-        Ok(lines(file).map(Key::from).collect())
+    let length: usize = key_lines(file).map(|line| line.len() + 1).sum();
+    if length > 0 && key_lines(file).all(is_valid_key) {
+        Ok(key_lines(file).map(Key::from).collect())
     } else if length > MIN_KEY_BYTES
-        || is_valid(trimmed_file)
+        || is_valid_key(trimmed_file)
         || std::str::from_utf8(trimmed_file).is_err()
     {
         Ok(vec![trimmed_file.to_vec()])
@@ -61,10 +61,10 @@ pub(super) fn keys(
     }
     let is_in_key = |line: &&[u8]| {
         keys.iter()
-            .flat_map(|key| lines(key))
+            .flat_map(|key| key_lines(key))
             .any(|part| part == *line)
     };
-    let all_lines: Vec<&[u8]> = lines(file).collect();
+    let all_lines: Vec<&[u8]> = key_lines(file).collect();
     let (lines_above, lines_below) = all_lines.split_at(
         all_lines
             .iter()
@@ -76,14 +76,14 @@ pub(super) fn keys(
         .copied()
         .filter(|line| !is_in_key(line))
         .collect();
-    if !added.iter().copied().all(is_valid) {
+    if !added.iter().copied().all(is_valid_key) {
         return Err(CertificateError::ShortKey(
             "each new line must have no spaces, and".to_owned(),
         ));
     }
     // The lines above the known key are keys only if all of them are valid. Otherwise they are the
     // remains of a retired multi-line key.
-    if lines_above.iter().copied().all(is_valid) {
+    if lines_above.iter().copied().all(is_valid_key) {
         added.extend(lines_above);
     }
     // If the file has only one key line, the key in use may be that line together with the
@@ -91,7 +91,7 @@ pub(super) fn keys(
     added.extend(
         all_lines
             .iter()
-            .filter(|line| all_lines.len() == 1 && is_valid(line)),
+            .filter(|line| all_lines.len() == 1 && is_valid_key(line)),
     );
     for line in added {
         if !keys.iter().any(|key| key == line) {

@@ -12,13 +12,14 @@ use crate::adapters::store::StandbyReport;
 
 impl Certificates {
     pub(crate) async fn watch_key(self: Arc<Self>) {
-        let mut reloads = credential_file::reloads();
+        let mut reloads = credential_file::reload_count();
         let mut changes = credential_file::Changes::subscribe();
         loop {
             changes.next_or_retry().await;
             // The server of a key URL may count requests, so the key is fetched again only when a
             // reload of the credentials was requested.
-            if std::mem::replace(&mut reloads, credential_file::reloads()) != reloads {
+            if std::mem::replace(&mut reloads, credential_file::reload_count()) != reloads
+            {
                 self.sealing.fetch(&self.secrets).await;
             }
             let Some(standbys) = self.store.standby_reports() else {
@@ -40,9 +41,11 @@ impl Certificates {
     pub(crate) fn sync_with_key_file(&self, standbys: &[StandbyReport]) {
         let _one_at_a_time = self.opening.lock();
         let option = self.sealing.option();
-        let problem = self.encrypt_for_file(standbys).unwrap_or_else(|error| {
-            Some(CredentialProblem::Unusable(format!("{option}: {error}")))
-        });
+        let problem = self
+            .reencrypt_with_file_keys(standbys)
+            .unwrap_or_else(|error| {
+                Some(CredentialProblem::Unusable(format!("{option}: {error}")))
+            });
         self.change(|opened| opened.key_problem = problem);
     }
 
@@ -50,7 +53,7 @@ impl Certificates {
     /// use until every standby scheduler has one of the file's keys.
     ///
     /// Returns a problem that names a standby if that standby lacks the newest of several keys.
-    fn encrypt_for_file(
+    fn reencrypt_with_file_keys(
         &self,
         standbys: &[StandbyReport],
     ) -> Result<Option<CredentialProblem>, CertificateError> {

@@ -459,7 +459,7 @@ impl Certificates {
     }
 
     pub(crate) fn expiry(&self, numbers: &Numbers) -> Option<ExpiringCa> {
-        let expiry = expiry::expires_soon(&self.cas_in_use(numbers)?)?;
+        let expiry = expiry::first_expiring_soon(&self.cas_in_use(numbers)?)?;
         let owner = match (self.signer, &self.given) {
             (Signer::Dcos, _) => CaOwner::Dcos,
             (_, Some(_)) => CaOwner::Operator,
@@ -554,7 +554,7 @@ impl Certificates {
             renew_after_s: renew_after.whole_seconds().unsigned_abs(),
         };
         // Members keep those that they have.
-        issuance_check::check(&made)?;
+        issuance_check::verify_member_certificates(&made)?;
         Ok(made)
     }
 

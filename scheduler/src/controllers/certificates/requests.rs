@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
 
-use etcd_api::summary::duration;
+use etcd_api::summary::format_duration;
 use etcd_launch::SlotName;
 use etcd_launch::certificates::{CertificateRequest, Certificates as ForMember};
 use etcd_launch::spec::bare_host;
@@ -78,7 +78,7 @@ impl Certificates {
         let placement = placement.ok_or(NoCertificates::NotItsPod)?;
         let differ = clock::now().0.abs_diff(request.now_ms);
         if request.now_ms > 0 && differ > CLOCKS_DIFFER_AT_MOST_MS {
-            return Err(NoCertificates::ClocksDiffer(duration(differ)));
+            return Err(NoCertificates::ClocksDiffer(format_duration(differ)));
         }
         if has_other_name(&request.signing_request, &request.pod.task_name()) {
             return Err(NoCertificates::NamesAnotherPod);
@@ -91,7 +91,7 @@ impl Certificates {
             "127.0.0.1".to_owned(),
         ];
         Ok(Wanted {
-            numbers: state.authority().clone(),
+            numbers: state.ca_state().clone(),
             reached_at,
             extra_names: pod
                 .and_then(Slot::last_launch_config)

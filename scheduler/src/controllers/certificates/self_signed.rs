@@ -28,7 +28,7 @@ impl Certificates {
     /// # Errors
     ///
     /// Fails if a healthy member presents no certificate, or if no certificate is known at all.
-    pub(crate) async fn complete_self_signed(
+    pub(crate) async fn collect_self_signed_certificates(
         &self,
         published: &Published,
     ) -> Result<(), CertificateError> {
@@ -38,7 +38,10 @@ impl Certificates {
         let mut missing = Vec::<SlotName>::new();
         for _ in 0..HANDSHAKE_ATTEMPTS {
             self.trust_members(published).await;
-            missing = self.untrusted(published).map(|ports| ports.pod).collect();
+            missing = self
+                .untrusted_members(published)
+                .map(|ports| ports.pod)
+                .collect();
             missing.retain(|pod| published.status.health.healthy.contains(pod));
             if missing.is_empty() {
                 break;
@@ -57,10 +60,13 @@ impl Certificates {
     /// Fetches and trusts the self-signed certificates of the running members whose certificate is
     /// not known yet.
     pub(super) async fn trust_members(&self, published: &Published) {
-        let fetches: JoinSet<_> = self.untrusted(published).map(fetch).collect();
+        let fetches: JoinSet<_> = self
+            .untrusted_members(published)
+            .map(fetch_certificate)
+            .collect();
         let fetched: Vec<_> = fetches.join_all().await.into_iter().flatten().collect();
         if !fetched.is_empty()
-            && let Err(error) = self.trust(fetched)
+            && let Err(error) = self.trust_certificates(fetched)
         {
             warn!(%error, "cannot trust the members' self-signed certificates");
         }
@@ -68,7 +74,7 @@ impl Certificates {
 
     /// Returns the running members for which no certificate has been fetched since their current
     /// executor started.
-    fn untrusted(&self, published: &Published) -> impl Iterator<Item = Ports> {
+    fn untrusted_members(&self, published: &Published) -> impl Iterator<Item = Ports> {
         members(published).filter(|ports| {
             let opened = self.opened();
             let known = opened.self_signed.get(&ports.pod);
@@ -78,7 +84,10 @@ impl Certificates {
 
     /// Adds the `fetched` certificates to the trusted ones, and rewrites the CA file that the
     /// scheduler uses for its own calls to etcd.
-    fn trust(&self, fetched: Vec<(Ports, String)>) -> Result<(), CertificateError> {
+    fn trust_certificates(
+        &self,
+        fetched: Vec<(Ports, String)>,
+    ) -> Result<(), CertificateError> {
         // Without this lock, a concurrent call could overwrite a newer certificate bundle with an
         // older one.
         let _one_at_a_time = self.opening.lock();
@@ -92,7 +101,7 @@ impl Certificates {
 }
 
 /// Fetches the certificate that a member presents on its client port, and returns it as PEM.
-async fn fetch(ports: Ports) -> Option<(Ports, String)> {
+async fn fetch_certificate(ports: Ports) -> Option<(Ports, String)> {
     let der = certificate_of(Arc::new(handshake(None)?), ports.clients.clone()).await?;
     let pem = reading::encoded(&Pem::new(reading::CERTIFICATE, &*der));
     Some((ports, pem))

@@ -197,10 +197,10 @@ async fn certificates_that_clients_would_refuse_are_not_given_to_members() {
     tried
         .refresh_if_outdated(&certificates, &state, false)
         .await;
-    assert_eq!(tried.why, Some(refused.to_string()));
+    assert_eq!(tried.failure, Some(refused.to_string()));
     let own = open(tempfile::tempdir().unwrap().path(), |_| {}).unwrap();
     tried.refresh_if_outdated(&own, &state, true).await;
-    assert_eq!(tried.why, None);
+    assert_eq!(tried.failure, None);
 }
 
 /// Operators bring finished certificates, and the file with which clients check them.

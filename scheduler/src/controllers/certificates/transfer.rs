@@ -42,7 +42,7 @@ impl Certificates {
     /// none of the keys that the CAs are encrypted with.
     pub(crate) fn keys_for_writing(&self) -> Result<Vec<Key>, CertificateError> {
         let mut keys = self.sealing.keys_in_file()?;
-        keys.retain(|key| key_file::lines(key).next().is_some());
+        keys.retain(|key| key_file::key_lines(key).next().is_some());
         keys.extend(self.keys_for_reading()?);
         keys.sort();
         keys.dedup();

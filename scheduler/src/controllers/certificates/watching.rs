@@ -64,7 +64,7 @@ pub(crate) async fn watch_certificates(
     let mut is_distrusted = false;
     while !facts.is_closed() {
         let now = Arc::clone(&published.borrow());
-        let numbers = now.state.authority();
+        let numbers = now.state.ca_state();
         let pause = match numbers.rotation {
             Some(_) => LOOK_EVERY_IN_ROTATION,
             None => LOOK_EVERY,
@@ -77,7 +77,7 @@ pub(crate) async fn watch_certificates(
             // An exchange may have begun meanwhile.
             let now = Arc::clone(&published.borrow());
             if are_needed(&now.target, &now.state)
-                && let Err(error) = certificates.open(now.state.authority())
+                && let Err(error) = certificates.open(now.state.ca_state())
             {
                 warn!(%error, "cannot use the CAs");
             }
@@ -118,7 +118,7 @@ pub(crate) async fn watch_certificates(
                 .await;
         }
         let why = certificates.cannot_sign(numbers);
-        let why = why.or_else(|| tried.why.clone()).filter(|_| is_needed);
+        let why = why.or_else(|| tried.failure.clone()).filter(|_| is_needed);
         if cannot_sign.as_ref() != Some(&why) {
             let _ = facts.send_event(Event::CannotSign(why.clone())).await;
             cannot_sign = Some(why);
@@ -194,7 +194,7 @@ async fn ask(
     };
     let clients = certificate_of(as_client, ports.clients).await;
     if let Some(certificate) = &clients {
-        certificates.note_server_name(ports.pod, certificate);
+        certificates.record_server_common_name(ports.pod, certificate);
     }
     let peers = match ports.peers {
         Some(port) => certificate_of(as_peer, port).await,

@@ -17,7 +17,7 @@ use crate::adapters::artifacts::{
 };
 use crate::adapters::marathon::PackageEtcd;
 use crate::adapters::secrets::Unusable;
-use crate::options_gate::etcd::{NO_RESTORE_TOOL, lacks_restore_tool};
+use crate::options_gate::etcd::{NO_RESTORE_TOOL_MESSAGE, lacks_restore_tool};
 use crate::options_gate::{Binaries, Configuration, Proposal};
 
 /// The text that an error message shows as the value of an option that is not set.
@@ -39,14 +39,17 @@ fn executor_source(options: &Options) -> Result<ExecutorSource, Unusable> {
         match (&scheduler.executor_uri, &scheduler.executor_sha256) {
             (Some(uri), Some(sha256)) => ExecutorSource::Uri {
                 uri: uri.clone(),
-                sha256: checksum("scheduler.executor_sha256", sha256)?,
+                sha256: parse_checksum("scheduler.executor_sha256", sha256)?,
             },
             _ => ExecutorSource::File(executor_path(options)?),
         },
     )
 }
 
-pub(super) fn checksum(option: &'static str, text: &str) -> Result<Sha256, Unusable> {
+pub(super) fn parse_checksum(
+    option: &'static str,
+    text: &str,
+) -> Result<Sha256, Unusable> {
     let sum = text.parse();
     sum.map_err(|_| Unusable::new(option, text, "it has not 64 hexadecimal digits"))
 }
@@ -80,7 +83,8 @@ pub(crate) async fn open(
     )?;
     let steps = artifacts.add_etcds(&sources(&selection.steps), false)?;
     let etcd = local_etcd_binary(&selection).and(artifacts.served_etcd());
-    let binaries = describe(selection, artifacts.served().clone(), steps, etcd).await;
+    let binaries =
+        build_binaries(selection, artifacts.served().clone(), steps, etcd).await;
     Ok((artifacts, binaries))
 }
 
@@ -95,17 +99,17 @@ pub(crate) async fn preview_binaries(
     let mut selection = etcd_releases::select(options, package_etcds, history).await?;
     selection.refusal = selection
         .refusal
-        .or_else(|| missing_copy(options, &selection.release));
+        .or_else(|| missing_copy_refusal(options, &selection.release));
     let programs = Artifacts::preview(&executor, &selection.release.source)?;
     let steps = Artifacts::preview_etcds(&sources(&selection.steps))?;
     let etcd = local_etcd_binary(&selection);
-    Ok(describe(selection, programs, steps, etcd).await)
+    Ok(build_binaries(selection, programs, steps, etcd).await)
 }
 
 /// Returns the binaries for the options that an API request proposes. If the request selects
 /// another etcd and is not a dry run, the scheduler keeps a copy of each etcd release that the
 /// update needs.
-pub(crate) async fn requested(
+pub(crate) async fn for_proposal(
     current: &Configuration,
     proposal: &Proposal,
     (package_etcds, state): (&[PackageEtcd], &PersistedState),
@@ -137,7 +141,7 @@ pub(crate) async fn requested(
             binaries
                 .programs
                 .executor
-                .clone_from(&current.programs.executor);
+                .clone_from(&current.final_binaries.executor);
             binaries
         }
         Err(reason) => {
@@ -148,7 +152,7 @@ pub(crate) async fn requested(
                 reason,
             });
             Binaries {
-                unreadable,
+                unavailable_refusal: unreadable,
                 ..Binaries::unchanged(current)
             }
         }
@@ -176,7 +180,7 @@ async fn read_etcds(
         .map_err(|error| error.to_string())?;
     let programs = steps.pop().ok_or("no etcd was read")?;
     let etcd = local_etcd_binary(&selection);
-    Ok(describe(selection, programs, steps, etcd).await)
+    Ok(build_binaries(selection, programs, steps, etcd).await)
 }
 
 fn sources(releases: &[Release]) -> Vec<EtcdSource> {
@@ -190,7 +194,7 @@ fn sources(releases: &[Release]) -> Vec<EtcdSource> {
 ///
 /// The package or `scheduler.etcd_dir` need not contain the etcd that the members run, as long as
 /// the scheduler has kept copies of it. A standby may never have made those copies.
-fn missing_copy(options: &Options, release: &Release) -> Option<Refusal> {
+fn missing_copy_refusal(options: &Options, release: &Release) -> Option<Refusal> {
     let EtcdSource::Stored(programs) = &release.source else {
         return None;
     };
@@ -219,7 +223,7 @@ fn local_etcd_binary(selection: &Selection) -> Option<PathBuf> {
 /// Combines the `selection` with the checksums of its final release (`programs`) and of its
 /// intermediate upgrade `steps`. If the path `etcd` is given, runs that binary to find out its
 /// version.
-async fn describe(
+async fn build_binaries(
     selection: Selection,
     programs: Programs,
     mut steps: Vec<Programs>,
@@ -239,7 +243,7 @@ async fn describe(
     Binaries {
         etcd_steps: steps,
         etcd_choice: selection.choice,
-        unreadable: selection.refusal,
+        unavailable_refusal: selection.refusal,
         ..with_version(programs, reported, selection.release.version)
     }
 }
@@ -273,7 +277,7 @@ fn with_version(
         None => configured,
     };
     if lacks_restore_tool(&binaries.programs) {
-        warn!("no backup can be restored: {NO_RESTORE_TOOL}");
+        warn!("no backup can be restored: {NO_RESTORE_TOOL_MESSAGE}");
     }
     binaries
 }

@@ -227,7 +227,7 @@ fn describe_scale_in_blockers(published: &Published, count: u64) -> String {
             continue;
         }
         match health.serving.get(&pod) {
-            Some(Serving::NotKnown(_) | Serving::Seen(_)) => {
+            Some(Serving::Unknown(_) | Serving::Observed(_)) => {
                 unknown.push(pod.to_string())
             }
             Some(Serving::NotServing(_)) | None => down.push(pod.to_string()),
@@ -310,7 +310,7 @@ mod tests {
             let impact = describe_impact(
                 &etcd_config::changes(&old, &new),
                 &target(&new, samples::target().program),
-                &etcd_planner::changes::rollout::predict(&model),
+                &etcd_planner::changes::rollout::preview_offline(&model),
                 &Client::default(),
                 &published,
             )
@@ -362,7 +362,7 @@ mod tests {
             .unwrap()
             .applied_to(&samples::options());
         let changes = etcd_config::changes(&old, &samples::options());
-        let rollout = etcd_planner::changes::rollout::predict(&model);
+        let rollout = etcd_planner::changes::rollout::preview_offline(&model);
         describe_impact(
             &changes,
             &model.target,

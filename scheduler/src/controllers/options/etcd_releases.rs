@@ -19,7 +19,7 @@ use etcd_planner::PersistedState;
 use etcd_planner::model::programs::{Archive, EtcdVersion, Programs};
 use etcd_planner::model::upgrade_path;
 
-use super::binaries::{NOT_SET, checksum};
+use super::binaries::{NOT_SET, parse_checksum};
 use super::stored::configuration_of;
 use crate::adapters::artifacts::{ETCD_FILES, EtcdSource};
 use crate::adapters::marathon::PackageEtcd;
@@ -28,7 +28,8 @@ use crate::adapters::store::{Store, StoreError};
 use crate::options_gate::{Configuration, EtcdChoice};
 
 /// The last minor version with the v2 API.
-const WITH_V2_API: VersionPattern = VersionPattern::Minor(EtcdVersion::new(3, 5, 0));
+const LAST_MINOR_WITH_V2_API: VersionPattern =
+    VersionPattern::Minor(EtcdVersion::new(3, 5, 0));
 
 /// A parsed value of `etcd.version`, such as `3.6` or `3.6.18`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,7 +130,7 @@ impl EtcdHistory {
         let updating = state
             .slots()
             .values()
-            .filter_map(|slot| slot.updating()?.previous_config.as_ref());
+            .filter_map(|slot| slot.update_attempt()?.previous_config.as_ref());
         EtcdHistory {
             current,
             running: state
@@ -170,7 +171,11 @@ impl EtcdHistory {
     /// Returns the newest matching release that a member runs or could roll back to. Returns `None`
     /// if `options` change `scheduler.etcd_dir`, because the operator then expects the etcd from
     /// the new directory.
-    fn find_in(&self, options: &Options, pattern: VersionPattern) -> Option<Release> {
+    fn find_unless_directory_changed(
+        &self,
+        options: &Options,
+        pattern: VersionPattern,
+    ) -> Option<Release> {
         let current = self.current.as_ref();
         if current.is_some_and(|current| {
             current.options.scheduler.etcd_dir != options.scheduler.etcd_dir
@@ -193,7 +198,7 @@ impl EtcdHistory {
             .running
             .iter()
             .all(|programs| programs.version == Some(final_version));
-        if current.programs.version != Some(final_version)
+        if current.final_binaries.version != Some(final_version)
             || current.etcd_steps.is_empty()
             || is_finished
         {
@@ -323,7 +328,7 @@ pub(super) async fn select(
         (None, Some(uri), Some(sha256)) => {
             let archive = Archive {
                 uri: uri.clone(),
-                sha256: checksum("etcd.sha256", sha256)?,
+                sha256: parse_checksum("etcd.sha256", sha256)?,
             };
             let version = etcd.version.as_deref().and_then(EtcdVersion::parse);
             return Ok(Release {
@@ -334,13 +339,13 @@ pub(super) async fn select(
         }
         (None, ..) => AvailableReleases::in_package(package_etcds),
     };
-    choose(options, &available, history).ok_or_else(|| {
+    select_from_available(options, &available, history).ok_or_else(|| {
         Unusable::new("scheduler.etcd_dir", NOT_SET, "agents fetch etcd from it")
     })
 }
 
 /// Selects one of the available releases. Returns `None` if there are none.
-fn choose(
+fn select_from_available(
     options: &Options,
     available: &AvailableReleases,
     history: &EtcdHistory,
@@ -349,13 +354,13 @@ fn choose(
     let default = || default_release(options, available, history);
     let version = &options.etcd.version;
     let selection = match (version, v2_release(options, available, history)) {
-        (Some(text), _) if available.is_package && was_ignored(text, history) => {
+        (Some(text), _) if available.is_package && is_ignored_leftover(text, history) => {
             default().map(|release| Selection {
                 choice: EtcdChoice::IgnoredVersion(text.clone()),
                 ..release.into()
             })
         }
-        (Some(text), _) => by_version(text, options, available, history),
+        (Some(text), _) => select_by_version(text, options, available, history),
         (None, Some(release)) => Ok(Selection {
             choice: EtcdChoice::V2Release,
             ..release.into()
@@ -396,7 +401,7 @@ fn default_release(
     let stored = history
         .current
         .as_ref()
-        .and_then(|current| current.programs.version);
+        .and_then(|current| current.final_binaries.version);
     let only_minor = versions.first().filter(|first| {
         versions
             .iter()
@@ -408,7 +413,7 @@ fn default_release(
     let minor = VersionPattern::Minor(version);
     let found = available
         .find(minor)
-        .or_else(|| history.find_in(options, minor));
+        .or_else(|| history.find_unless_directory_changed(options, minor));
     found.ok_or_else(|| {
         format!(
             "set it, since the service's etcd {} is not carried",
@@ -422,7 +427,7 @@ fn default_release(
 /// Packages before 2.1.0 ignored `etcd.version` unless `etcd.uri` was set. Such a leftover must not
 /// start an upgrade or a downgrade. The minor version that the members already run starts neither,
 /// so an operator may set it together with the package upgrade.
-fn was_ignored(text: &str, history: &EtcdHistory) -> bool {
+fn is_ignored_leftover(text: &str, history: &EtcdHistory) -> bool {
     match history.current.as_ref().map(|current| &current.etcd_choice) {
         Some(Some(EtcdChoice::IgnoredVersion(ignored))) => ignored == text,
         Some(None) => {
@@ -432,7 +437,7 @@ fn was_ignored(text: &str, history: &EtcdHistory) -> bool {
     }
 }
 
-fn by_version(
+fn select_by_version(
     text: &str,
     options: &Options,
     available: &AvailableReleases,
@@ -453,7 +458,7 @@ fn by_version(
     };
     let release = found
         .or(unverified_default)
-        .or_else(|| history.find_in(options, pattern));
+        .or_else(|| history.find_unless_directory_changed(options, pattern));
     let release = release.ok_or_else(|| format!("etcd {text} is not carried"))?;
     let Some(final_version) = release.version else {
         return Ok(release.into());
@@ -464,7 +469,7 @@ fn by_version(
             ..release.into()
         });
     }
-    let versions = upgrade_path::steps_before(
+    let versions = upgrade_path::intermediate_versions(
         &history.running_versions(),
         final_version,
         &available.versions(),
@@ -496,9 +501,11 @@ fn v2_release(
     available: &AvailableReleases,
     history: &EtcdHistory,
 ) -> Option<Release> {
-    let found = available.find(WITH_V2_API);
+    let found = available.find(LAST_MINOR_WITH_V2_API);
     if has_v2_release(history) {
-        return found.or_else(|| history.find_in(options, WITH_V2_API));
+        return found.or_else(|| {
+            history.find_unless_directory_changed(options, LAST_MINOR_WITH_V2_API)
+        });
     }
     let default_version = available
         .default
@@ -528,7 +535,7 @@ mod tests {
 
     /// Returns available releases for the space-separated `versions`. The first one is the default
     /// release, and `-` stands for no default.
-    fn available(is_package: bool, versions: &str) -> AvailableReleases {
+    fn available_releases(is_package: bool, versions: &str) -> AvailableReleases {
         let mut releases = versions.split(' ').map(|version| {
             Some(Release {
                 version: Some(EtcdVersion::parse(version)?),
@@ -542,7 +549,7 @@ mod tests {
         }
     }
 
-    fn running(version: &str, etcd_choice: Option<EtcdChoice>) -> EtcdHistory {
+    fn history_running(version: &str, etcd_choice: Option<EtcdChoice>) -> EtcdHistory {
         let current = Configuration::new(
             &Options::default(),
             &GivenOptions::default(),
@@ -561,7 +568,7 @@ mod tests {
 
     /// Selects a release. Returns the versions of all upgrade steps, or the reason of the refusal,
     /// together with the `EtcdChoice`.
-    fn chosen(
+    fn selection_outcome(
         version: Option<&str>,
         enable_v2: bool,
         available: &AvailableReleases,
@@ -570,7 +577,7 @@ mod tests {
         let mut options = Options::default();
         (options.etcd.version, options.etcd.enable_v2) =
             (version.map(str::to_owned), enable_v2);
-        let selection = choose(&options, available, history).unwrap();
+        let selection = select_from_available(&options, available, history).unwrap();
         let releases = selection.steps.iter().chain([&selection.release]);
         let versions =
             Vec::from_iter(releases.map(|release| release.version.unwrap().to_string()));
@@ -582,13 +589,13 @@ mod tests {
         )
     }
 
-    const ALL: &str = "3.7.5 3.5.37 3.6.18";
+    const ALL_VERSIONS: &str = "3.7.5 3.5.37 3.6.18";
     const BY_OPTIONS: Option<EtcdChoice> = Some(EtcdChoice::ByOptions);
 
     #[test]
     fn the_version_chooses_a_release_and_its_steps() {
-        let package = available(true, ALL);
-        let old = running("3.5.30", BY_OPTIONS);
+        let package = available_releases(true, ALL_VERSIONS);
+        let old = history_running("3.5.30", BY_OPTIONS);
         for (version, history, expected) in [
             (None, &EtcdHistory::default(), "3.7.5"),
             (Some("3.6"), &EtcdHistory::default(), "3.6.18"),
@@ -603,17 +610,27 @@ mod tests {
             (None, &old, "3.7.5"),
         ] {
             assert_eq!(
-                chosen(version, false, &package, history).0,
+                selection_outcome(version, false, &package, history).0,
                 expected,
                 "{version:?}"
             );
         }
         assert_eq!(
-            chosen(Some("3.5"), false, &available(true, "3.7.5"), &old).0,
+            selection_outcome(
+                Some("3.5"),
+                false,
+                &available_releases(true, "3.7.5"),
+                &old
+            )
+            .0,
             "3.5.30"
         );
-        let (refusal, _) =
-            chosen(Some("3.7"), false, &available(true, "3.7.5 3.5.37"), &old);
+        let (refusal, _) = selection_outcome(
+            Some("3.7"),
+            false,
+            &available_releases(true, "3.7.5 3.5.37"),
+            &old,
+        );
         assert!(
             refusal.contains("through etcd 3.6, which is not carried"),
             "{refusal}"
@@ -622,50 +639,69 @@ mod tests {
 
     #[test]
     fn a_new_subdirectory_changes_no_minor_version() {
-        let directory = available(false, "- 3.5.37 3.6.18 3.7.5");
-        let (refusal, _) = chosen(None, false, &directory, &EtcdHistory::default());
+        let directory = available_releases(false, "- 3.5.37 3.6.18 3.7.5");
+        let (refusal, _) =
+            selection_outcome(None, false, &directory, &EtcdHistory::default());
         assert!(refusal.starts_with("set it to the version"), "{refusal}");
         assert_eq!(
-            chosen(None, false, &directory, &running("3.6.14", BY_OPTIONS)).0,
+            selection_outcome(
+                None,
+                false,
+                &directory,
+                &history_running("3.6.14", BY_OPTIONS)
+            )
+            .0,
             "3.6.18"
         );
         assert_eq!(
-            chosen(None, false, &directory, &running("3.4.23", BY_OPTIONS)).0,
+            selection_outcome(
+                None,
+                false,
+                &directory,
+                &history_running("3.4.23", BY_OPTIONS)
+            )
+            .0,
             "3.4.23"
         );
     }
 
     #[test]
     fn the_v2_api_chooses_only_for_a_new_service_and_that_choice_lasts() {
-        let package = available(true, ALL);
+        let package = available_releases(true, ALL_VERSIONS);
         let with_v2 = ("3.5.37".to_owned(), EtcdChoice::V2Release);
         assert_eq!(
-            chosen(None, true, &package, &EtcdHistory::default()),
+            selection_outcome(None, true, &package, &EtcdHistory::default()),
             with_v2
         );
         assert_eq!(
-            chosen(Some("3.6"), true, &package, &EtcdHistory::default()).0,
+            selection_outcome(Some("3.6"), true, &package, &EtcdHistory::default()).0,
             "3.6.18"
         );
         assert_eq!(
-            chosen(None, true, &package, &running("3.7.5", BY_OPTIONS)).0,
+            selection_outcome(
+                None,
+                true,
+                &package,
+                &history_running("3.7.5", BY_OPTIONS)
+            )
+            .0,
             "3.7.5"
         );
 
-        let service = running("3.5.37", Some(EtcdChoice::V2Release));
-        assert_eq!(chosen(None, false, &package, &service), with_v2);
+        let service = history_running("3.5.37", Some(EtcdChoice::V2Release));
+        assert_eq!(selection_outcome(None, false, &package, &service), with_v2);
         assert_eq!(
-            chosen(None, false, &available(true, "3.7.5"), &service),
+            selection_outcome(None, false, &available_releases(true, "3.7.5"), &service),
             with_v2
         );
         assert_eq!(
-            chosen(Some("3.6"), false, &package, &service),
+            selection_outcome(Some("3.6"), false, &package, &service),
             ("3.6.18".to_owned(), EtcdChoice::ByOptions)
         );
-        let own_binaries = chosen(
+        let own_binaries = selection_outcome(
             None,
             true,
-            &available(false, "3.5.37"),
+            &available_releases(false, "3.5.37"),
             &EtcdHistory::default(),
         );
         assert_eq!(own_binaries.1, EtcdChoice::ByOptions);
@@ -673,21 +709,33 @@ mod tests {
 
     #[test]
     fn a_value_that_an_earlier_package_has_ignored_chooses_nothing() {
-        let (package, earlier) = (available(true, ALL), running("3.6.18", None));
+        let (package, earlier) = (
+            available_releases(true, ALL_VERSIONS),
+            history_running("3.6.18", None),
+        );
         for leftover in ["3.5", "3.5.30", "3.6.18"] {
             let ignored = (
                 "3.7.5".to_owned(),
                 EtcdChoice::IgnoredVersion(leftover.to_owned()),
             );
-            assert_eq!(chosen(Some(leftover), false, &package, &earlier), ignored);
-            let later = running("3.7.5", Some(ignored.1.clone()));
-            assert_eq!(chosen(Some(leftover), false, &package, &later), ignored);
             assert_eq!(
-                chosen(Some("3.7"), false, &package, &later).1,
+                selection_outcome(Some(leftover), false, &package, &earlier),
+                ignored
+            );
+            let later = history_running("3.7.5", Some(ignored.1.clone()));
+            assert_eq!(
+                selection_outcome(Some(leftover), false, &package, &later),
+                ignored
+            );
+            assert_eq!(
+                selection_outcome(Some("3.7"), false, &package, &later).1,
                 EtcdChoice::ByOptions
             );
         }
-        assert_eq!(chosen(Some("3.6"), false, &package, &earlier).0, "3.6.18");
+        assert_eq!(
+            selection_outcome(Some("3.6"), false, &package, &earlier).0,
+            "3.6.18"
+        );
     }
 
     #[test]
@@ -695,10 +743,10 @@ mod tests {
         let mut options = Options::default();
         (options.etcd.version, options.scheduler.etcd_dir) =
             (Some("3.6".to_owned()), Some("/opt/etcd-3.7".into()));
-        let selection = choose(
+        let selection = select_from_available(
             &options,
-            &available(false, "3.7.5"),
-            &running("3.6.18", BY_OPTIONS),
+            &available_releases(false, "3.7.5"),
+            &history_running("3.6.18", BY_OPTIONS),
         )
         .unwrap();
         assert!(

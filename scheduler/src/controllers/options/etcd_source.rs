@@ -6,7 +6,7 @@ use etcd_launch::EtcdVersion;
 
 use super::start_options::StartOptions;
 
-const VERSION: &str = "etcd.version";
+const VERSION_OPTION: &str = "etcd.version";
 
 /// Returns the options that select the etcd binaries, after the request's options `sent` are
 /// applied to the `current` options.
@@ -25,7 +25,7 @@ pub(super) fn resolve(
         .only(|row| row.is_etcd_source() && package.is_empty());
     let [mut current, sent] =
         [current, sent].map(|given| given.only(OptionRow::is_etcd_source));
-    let (old, requested) = (values(&current), values(&sent));
+    let (old, requested) = (with_defaults(&current), with_defaults(&sent));
     // A directory in the request replaces the current archive, and an archive replaces the current
     // directory.
     let names_other_directory = requested.scheduler.etcd_dir.is_some()
@@ -39,8 +39,9 @@ pub(super) fn resolve(
             .version
             .as_deref()
             .is_some_and(|version| EtcdVersion::parse(version).is_none());
-        current = current
-            .only(|row| row.name == VERSION && is_minor && requested.etcd.uri.is_none());
+        current = current.only(|row| {
+            row.name == VERSION_OPTION && is_minor && requested.etcd.uri.is_none()
+        });
     }
     // On DC/OS, a request that replaces the options inherits none of the current etcd options.
     let merged = if replace && !package.is_empty() {
@@ -48,7 +49,7 @@ pub(super) fn resolve(
     } else {
         sent.onto(&current)
     };
-    let new = values(&merged);
+    let new = with_defaults(&merged);
     if new.etcd.uri.is_some() && new.scheduler.etcd_dir.is_none() {
         refuse_ineffective_change(&old, &new, requested.etcd.uri.is_some())?;
         return Ok(merged);
@@ -56,7 +57,7 @@ pub(super) fn resolve(
     if new.scheduler.etcd_dir.is_some() {
         return Ok(merged);
     }
-    let mut default_source = values(&default);
+    let mut default_source = with_defaults(&default);
     if default_source.etcd.uri.is_some() {
         refuse_ineffective_change(&default_source, &new, false)?;
         return Ok(default);
@@ -71,11 +72,11 @@ pub(super) fn resolve(
         refuse_ineffective_change(&default_source, &new, false)?;
     }
     Ok(merged
-        .only(|row| row.name == VERSION && new.etcd.version.is_some())
+        .only(|row| row.name == VERSION_OPTION && new.etcd.version.is_some())
         .onto(&default))
 }
 
-fn values(given: &GivenOptions) -> Options {
+fn with_defaults(given: &GivenOptions) -> Options {
     given.applied_to(&Options::default())
 }
 
@@ -91,7 +92,9 @@ fn refuse_ineffective_change(
         .into_iter()
         .find(|change| match change.option {
             _ if change.to == Value::Unset => false,
-            VERSION => !names_archive || !is_other_archive && change.from != Value::Unset,
+            VERSION_OPTION => {
+                !names_archive || !is_other_archive && change.from != Value::Unset
+            }
             "etcd.sha256" => !names_archive,
             _ => false,
         });

@@ -19,7 +19,7 @@ use crate::options_gate::{
 
 /// The timeout of each check. The checks run concurrently, and an API client waits 30 s for the
 /// response.
-const TIMEOUT: Duration = Duration::from_secs(15);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Members begin to use other certificates, keys or passwords when one of these options changes.
 const CERTIFICATE_OPTIONS: [&str; 6] = [
@@ -69,7 +69,7 @@ pub(crate) async fn inspect(
     if let Some(current) = current
         && findings.lacks_backup_key
     {
-        findings.lacked_backup_key =
+        findings.current_lacks_backup_key =
             lacks_key_for_default_store(&current.options, secrets).await;
     }
 
@@ -96,7 +96,8 @@ pub(crate) async fn inspect(
                 && Rule::BackupStore.applies_to(kind)
             {
                 findings.unusable_store =
-                    check(change, backup_store::test_store(options, access)).await;
+                    refusal_if_fails(change, backup_store::test_store(options, access))
+                        .await;
             }
         },
         async {
@@ -166,7 +167,7 @@ async fn unreadable_secrets(
             "etcd.tls_ca_key_uri" => &etcd.tls_ca_key_uri,
             "backup.credentials" => &options.backup.credentials,
             "scheduler.zookeeper_credentials" => {
-                return check(
+                return refusal_if_fails(
                     change,
                     zookeeper_location::resolve_location(options, secrets),
                 )
@@ -174,20 +175,20 @@ async fn unreadable_secrets(
             }
             _ => return None,
         };
-        check(change, secrets.read(location.as_ref()?)).await
+        refusal_if_fails(change, secrets.read(location.as_ref()?)).await
     });
     join_all(reads).await.into_iter().flatten().collect()
 }
 
 /// Returns a refusal of `change` if `attempt` fails or times out.
-async fn check<T>(
+async fn refusal_if_fails<T>(
     change: &Change,
     attempt: impl Future<Output = Result<T, impl ToString>>,
 ) -> Option<Refusal> {
-    let reason = match tokio::time::timeout(TIMEOUT, attempt).await {
+    let reason = match tokio::time::timeout(CHECK_TIMEOUT, attempt).await {
         Ok(Ok(_)) => return None,
         Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("no answer within {TIMEOUT:?}"),
+        Err(_) => format!("no answer within {CHECK_TIMEOUT:?}"),
     };
     Some(refuse_change(change, reason))
 }

@@ -12,7 +12,7 @@ use crate::options_gate::{Configuration, Proposal, ProposalKind, is_service_opti
 /// The options that `state restore` skips, because they delete or replace data, or would let a
 /// restore drill write to the production backup store. `service.replace_framework` need not be
 /// listed: it is an option of the scheduler process, so no state copy contains it.
-const NEVER_RESTORED: [&str; 5] = [
+const NEVER_RESTORED_OPTIONS: [&str; 5] = [
     "service.new_cluster",
     "backup.restore_from",
     "backup.take_over",
@@ -85,7 +85,7 @@ pub(crate) fn cancel(
     // No option counts as explicitly named: a `false` in the earlier options is not the operator's
     // consent to switching a protection off with this cancel.
     Ok(Proposal {
-        named: GivenOptions::default(),
+        explicitly_set: GivenOptions::default(),
         before_update,
         ..proposal
     })
@@ -99,7 +99,9 @@ pub(crate) fn restored_state(
     is_kept: fn(&OptionRow) -> bool,
 ) -> Result<Proposal, LoadErrors> {
     let is_restored = |row: &OptionRow| {
-        is_service_option(row) && !is_kept(row) && !NEVER_RESTORED.contains(&row.name)
+        is_service_option(row)
+            && !is_kept(row)
+            && !NEVER_RESTORED_OPTIONS.contains(&row.name)
     };
     let restored = read_given(saved)?.only(is_restored);
     // Keep an explicit `false` for TLS or client certificates from the current options. The saved
@@ -154,7 +156,7 @@ fn combine(
         options,
         given,
         requested,
-        named: explicitly_set,
+        explicitly_set,
         before_update: None,
         ineffective_etcd_option,
     })

@@ -67,13 +67,17 @@ pub(crate) fn previous_targets(
     let before_last_change = match &rollback_point {
         // A cancel must not return to the target that has failed, so the rollback point counts as
         // the old target.
-        Some(point) if has_failed => store.before_last_change(None, point, new)?,
+        Some(point) if has_failed => store.target_before_last_change(None, point, new)?,
         // A scale-in counts as a change even if it returns to the earlier options. It is not a
         // rollback, because `update cancel` never removes a voter.
         _ if is_scale_in(store, model_before, new)? => {
-            store.before_last_change(None, old, new)?
+            store.target_before_last_change(None, old, new)?
         }
-        _ => store.before_last_change(previous.before_last_change.as_ref(), old, new)?,
+        _ => store.target_before_last_change(
+            previous.before_last_change.as_ref(),
+            old,
+            new,
+        )?,
     };
     let is_rollback = match store.target(new)? {
         Some(stored) => is_rollback(
@@ -151,13 +155,13 @@ fn is_rolled_out(model: &Model) -> bool {
     }
     model.state.cluster().is_formed()
         && !slots().any(is_trying_new_options)
-        && rollout::predict(&model).members.is_empty()
+        && rollout::preview_offline(&model).members.is_empty()
 }
 
 /// Whether the slot's member has been given new options, and has not yet proved that it is healthy
 /// with them.
 fn is_trying_new_options(slot: &Slot) -> bool {
-    let updating = slot.updating();
+    let updating = slot.update_attempt();
     updating.is_some_and(|updating| {
         slot.is_moved_by_update()
             || updating.previous_config.as_ref() != slot.launch_config()
@@ -177,7 +181,7 @@ pub(crate) fn options_before_update(
         .operations()
         .running()
         .any(|operation| operation.update().is_some());
-    let rollout = rollout::predict(model);
+    let rollout = rollout::preview_offline(model);
     let has_work = !state.cluster().is_formed()
         || state.slots().values().any(is_trying_new_options)
         || !rollout.members.is_empty()
@@ -198,7 +202,7 @@ pub(crate) fn options_before_update(
 
 /// Returns the result of [`after_failure`] for `status`. An error of the state store is only
 /// logged, because missing advice must not fail a scheduler start or an accepted change.
-pub(crate) fn advice(
+pub(crate) fn advice_for_status(
     store: &Store,
     start_options: &StartOptions,
     state: &PersistedState,
@@ -223,7 +227,7 @@ pub(crate) fn is_upgrading_by_version(
     else {
         return Ok(false);
     };
-    let final_binaries = current.target.final_programs();
+    let final_binaries = current.target.final_binaries();
     let has_members_left = state
         .launch_configs_in_use()
         .any(|config| !config.program.has_same_etcd(final_binaries));
@@ -245,15 +249,15 @@ pub(crate) fn after_failure(
     let Some((previous, failed)) = previous.zip(store.target(state.target())?) else {
         // There is no rollback point: the members have never all run the same target, or they last
         // did so under a release before 1.7.0.
-        let options = store.options_before(state)?;
+        let options = store.options_before_last_change(state)?;
         return Ok(
             options.map_or(Rollback::Manual(ManualRollback::Unknown), Rollback::Cancel)
         );
     };
-    Ok(choose(start_options, &failed, &previous, state))
+    Ok(choose_rollback(start_options, &failed, &previous, state))
 }
 
-fn choose(
+fn choose_rollback(
     start_options: &StartOptions,
     failed: &StoredTarget,
     previous: &StoredTarget,
@@ -266,16 +270,16 @@ fn choose(
     };
     let is_on_dcos = start_options.marathon.app.is_some();
     let (new, old) = (
-        failed.target.final_programs(),
-        previous.target.final_programs(),
+        failed.target.final_binaries(),
+        previous.target.final_binaries(),
     );
     let has_other_executor = new.executor != old.executor;
     let has_other_etcd = !new.has_same_etcd(old);
     let is_by_version = is_upgrade_by_version(failed, previous);
     if is_by_version {
-        match cancelled_upgrade::version(failed, previous, state) {
+        match cancelled_upgrade::version_after_cancel(failed, previous, state) {
             VersionAfterCancel::Previous => {}
-            VersionAfterCancel::Named(version) => {
+            VersionAfterCancel::Explicit(version) => {
                 options = options.with(&failed_options, OptionRow::is_etcd_source);
                 options.etcd.version = Some(version);
                 let etcd = GivenOptions::beside_defaults(&etcd_source(&options));

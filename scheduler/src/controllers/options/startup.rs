@@ -9,7 +9,7 @@ mod preview;
 mod stored_service;
 
 use etcd_config::{Change, Options};
-use etcd_planner::commands::operations::{self, StartedWith};
+use etcd_planner::commands::operations::{self, StartupOptionsChange};
 use etcd_planner::model::offer::FrameworkId;
 use etcd_planner::model::state::{PreviousTargets, TargetId, UpdateGoal};
 use etcd_planner::{Model, PersistedState, Target};
@@ -24,8 +24,8 @@ use super::{inspection, rollback, unreadable};
 use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::{Store, StoreError, StoredTarget};
 use crate::options_gate::{
-    self, Binaries, Facts, InspectionFindings, OptionRefusals, Proposal, ProposalKind,
-    SCALE_IN_PERMISSION, TargetPermit,
+    self, ALLOW_SCALE_IN_OPTION, Binaries, InspectionFindings, OptionRefusals, Proposal,
+    ProposalKind, TargetPermit, ValidationContext,
 };
 use crate::state::clock;
 
@@ -101,7 +101,7 @@ pub(crate) fn begin(
     let Some(mut service) =
         StoredService::read(store, start_options, &findings.binaries)?
     else {
-        return begin_first(store, start_options, findings);
+        return begin_first_start(store, start_options, findings);
     };
     if let Some(stored) = service.unreadable_target().cloned() {
         upgrade_state(store, &mut service, &[unreadable::ADVICE.to_owned()])?;
@@ -114,7 +114,11 @@ pub(crate) fn begin(
     ) {
         (Ok(permit), ..) => (permit, Vec::new()),
         (Err(refusals), Some(current), Some(stored)) => (
-            options_gate::keep_current(current, &stored.target, &start_options.options),
+            options_gate::permit_for_current_options(
+                current,
+                &stored.target,
+                &start_options.options,
+            ),
             refusals.lines(),
         ),
         (Err(refusals), ..) => return Err(refusals.into()),
@@ -148,7 +152,7 @@ pub(crate) fn begin(
 }
 
 /// Validates the options of a start that finds no options in the state store.
-pub(crate) fn validate_first(
+pub(crate) fn validate_first_start(
     start_options: &StartOptions,
     findings: &InspectionFindings,
 ) -> Result<TargetPermit, OptionRefusals> {
@@ -156,7 +160,7 @@ pub(crate) fn validate_first(
     options_gate::validate(
         None,
         &first_proposal(start_options),
-        &facts(start_options, &state, findings),
+        &validation_context(start_options, &state, findings),
     )
 }
 
@@ -173,16 +177,16 @@ fn first_proposal(start_options: &StartOptions) -> Proposal {
     )
 }
 
-fn facts<'a>(
+fn validation_context<'a>(
     start_options: &StartOptions,
     state: &'a PersistedState,
     findings: &'a InspectionFindings,
-) -> Facts<'a> {
+) -> ValidationContext<'a> {
     // The size of the largest database is given as 0, because no member has been probed yet.
-    Facts {
+    ValidationContext {
         platform: start_options.platform(),
         state,
-        largest_database: 0,
+        largest_database_bytes: 0,
         findings,
     }
 }
@@ -218,9 +222,9 @@ fn state_with_target(
     let (mut state, configuration) = (service.state.clone(), permit.configuration());
     let is_refused = !refusals.is_empty();
     let mut started_with = if is_refused {
-        StartedWith::Refusals(refusals.to_vec())
+        StartupOptionsChange::Refusals(refusals.to_vec())
     } else {
-        StartedWith::SameOptions
+        StartupOptionsChange::SameOptions
     };
     if let Some((stored, current)) = service.target.as_ref().zip(service.current.as_ref())
     {
@@ -228,8 +232,8 @@ fn state_with_target(
         let target = service.with_known_sources(&stored.target);
         let model_before = new_model(state.target().clone(), target, state.clone());
         let previous = rollback::previous_targets(store, &model_before, id)?;
-        let continues_current_target = (!service.has_other_options || is_refused)
-            && current.programs == configuration.programs;
+        let continues_current_target = (!service.has_changed_options || is_refused)
+            && current.final_binaries == configuration.final_binaries;
         if continues_current_target {
             // The target's ID can change even though no update begins, because a target also
             // contains the options of the scheduler process.
@@ -238,7 +242,7 @@ fn state_with_target(
             let old = options_of(stored)
                 .map_or_else(|| current.options.clone(), |(options, _)| options);
             let changes = etcd_config::changes(&old, &configuration.options);
-            started_with = StartedWith::Update(UpdateGoal {
+            started_with = StartupOptionsChange::Update(UpdateGoal {
                 from: state.target().clone(),
                 to: id.clone(),
                 options: changes
@@ -257,7 +261,7 @@ fn state_with_target(
         state.change_target(id.clone(), PreviousTargets::default(), true);
     }
 
-    let author = if service.start.marathon.app.is_some() {
+    let author = if service.start_options.marathon.app.is_some() {
         "DC/OS"
     } else {
         "the scheduler's options file"
@@ -285,7 +289,7 @@ fn upgrade_state(
     if !store.needs_upgrade()? {
         return Ok(());
     }
-    if !refusals.is_empty() && !service.start.marathon.removes_service {
+    if !refusals.is_empty() && !service.start_options.marathon.removes_service {
         return Err(StartupError::NotUpgraded(refusals.to_vec()));
     }
     service.stored.version = store.upgrade()?;
@@ -300,7 +304,7 @@ fn overridden_options(start_options: &StartOptions, in_force: &Options) -> Vec<S
     }
     etcd_config::changes(&start_options.options, in_force)
         .into_iter()
-        .filter(|change| change.option != SCALE_IN_PERMISSION)
+        .filter(|change| change.option != ALLOW_SCALE_IN_OPTION)
         .map(|change| {
             let Change { option, from, to, .. } = change.redacted();
             format!("{option}: {to} (set by `update start`) overrides {from} in the options file")
@@ -318,7 +322,7 @@ fn begin_without_options(
     let mut state = service.state.clone();
     warn!(target = state.target().0, "{}", unreadable::ADVICE);
     store.replace_lost_target(state.target(), &stored.target)?;
-    let options = unreadable::estimate(stored, &service.start).options;
+    let options = unreadable::estimate(stored, &service.start_options).options;
     state.fill_missing_users(&options.service.user);
     let mut version = service.stored.version;
     if state != service.stored.state {
@@ -338,12 +342,12 @@ fn begin_without_options(
     })
 }
 
-fn begin_first(
+fn begin_first_start(
     store: &Store,
     start_options: &StartOptions,
     findings: &InspectionFindings,
 ) -> Result<InitialState, StartupError> {
-    let permit = validate_first(start_options, findings)?;
+    let permit = validate_first_start(start_options, findings)?;
     log_decision(&permit, &[]);
     let id = store.put_target(&permit)?;
     store.put_start_options(&start_options.given.to_json())?;

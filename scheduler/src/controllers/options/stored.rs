@@ -13,8 +13,8 @@ pub(crate) fn configuration_of(stored: &StoredTarget) -> Option<Configuration> {
     Some(Configuration {
         options,
         given,
-        programs: stored.target.final_programs().clone(),
-        etcd_steps: stored.target.intermediate_programs(),
+        final_binaries: stored.target.final_binaries().clone(),
+        etcd_steps: stored.target.intermediate_binaries(),
         etcd_choice: stored.etcd_choice.clone(),
     })
 }
@@ -31,7 +31,9 @@ pub(super) fn options_of(stored: &StoredTarget) -> Option<(Options, GivenOptions
 /// know.
 pub(super) fn read_given(given: &Value) -> Result<GivenOptions, LoadErrors> {
     GivenOptions::parse(
-        option_keys::known(given).to_string().as_bytes(),
+        option_keys::without_unknown_keys(given)
+            .to_string()
+            .as_bytes(),
         &Origin::Stored,
     )
 }

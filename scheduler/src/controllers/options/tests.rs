@@ -16,7 +16,7 @@ use super::{proposals, rollback, stored, unreadable};
 use crate::adapters::store::{Store, StoredTarget};
 use crate::options_gate::target::target;
 use crate::options_gate::{
-    self, Binaries, Configuration, Facts, InspectionFindings, TargetPermit,
+    self, Binaries, Configuration, InspectionFindings, TargetPermit, ValidationContext,
     is_service_option,
 };
 use crate::samples;
@@ -30,7 +30,7 @@ fn propose(
 ) -> Result<TargetPermit, String> {
     let current = configuration_of(present)
         .unwrap()
-        .in_process_of(&started.options);
+        .with_process_options_of(&started.options);
     let combine = if replace {
         proposals::replace
     } else {
@@ -38,11 +38,11 @@ fn propose(
     };
     let proposal =
         combine(started, &current, sent).map_err(|errors| errors.to_string())?;
-    let facts = Facts {
+    let facts = ValidationContext {
         platform: started.platform(),
         state: &PersistedState::new(present.id()),
-        largest_database: 0,
-        findings: &Binaries::from(current.programs.clone()).into(),
+        largest_database_bytes: 0,
+        findings: &Binaries::from(current.final_binaries.clone()).into(),
     };
     options_gate::validate(Some(&current), &proposal, &facts)
         .map_err(|refusals| refusals.to_string())
@@ -518,7 +518,7 @@ async fn a_state_from_before_programs_were_kept_opens_and_needs_release_1_7_0_fi
     );
     let (options, _) = options_of(&store.target(&id).unwrap().unwrap()).unwrap();
     assert_eq!(options.etcd.heartbeat_interval.0, 150);
-    let obstacle = store.executors_prevent_upgrade(directory.path()).await;
+    let obstacle = store.outdated_executors_message(directory.path()).await;
     assert!(
         obstacle
             .unwrap()
@@ -569,11 +569,18 @@ fn cancel_takes_back_the_last_change_also_if_a_start_made_it() {
     service.start(&json!({}));
     service.start(&tuned);
     let state = service.start(&scheduled).model.state;
-    let before = service.store.options_before(&state).unwrap().unwrap();
+    let before = service
+        .store
+        .options_before_last_change(&state)
+        .unwrap()
+        .unwrap();
     assert_eq!(before["etcd"], tuned["etcd"]);
     assert_eq!(before["backup"]["schedule"], Value::Null);
     let state = service.start(&tuned).model.state;
-    assert_eq!(service.store.options_before(&state).unwrap(), None);
+    assert_eq!(
+        service.store.options_before_last_change(&state).unwrap(),
+        None
+    );
 }
 
 #[test]
@@ -748,8 +755,18 @@ fn a_takeover_is_no_change_of_options() {
         .target()
         .clone();
     let after = service.start(&second).model.state;
-    assert_eq!(service.store.changes(&changed, after.target()).unwrap(), []);
-    let previous = service.store.options_before(&after).unwrap().unwrap();
+    assert_eq!(
+        service
+            .store
+            .option_changes(&changed, after.target())
+            .unwrap(),
+        []
+    );
+    let previous = service
+        .store
+        .options_before_last_change(&after)
+        .unwrap()
+        .unwrap();
     assert_eq!(
         service.put(&second, &previous, true).unwrap(),
         "backup.keep_last"

@@ -37,7 +37,11 @@ pub(crate) fn estimate(
     let keep_all_backups = json!({"backup": {
         "keep_last": 0, "keep_hourly": 0, "keep_daily": 0, "keep_weekly": 0, "keep_monthly": 0,
     }});
-    for document in [&keep_all_backups, &implied_by(target), &stored.options] {
+    for document in [
+        &keep_all_backups,
+        &options_implied_by(target),
+        &stored.options,
+    ] {
         for row in option_table() {
             let (section, key) = row.name.split_once('.').unwrap_or_default();
             if let Some(value) = document[section].get(key)
@@ -49,16 +53,16 @@ pub(crate) fn estimate(
     }
     let given = GivenOptions::beside_defaults(&options).only(is_service_option);
     let configuration = Configuration {
-        etcd_steps: target.intermediate_programs(),
+        etcd_steps: target.intermediate_binaries(),
         etcd_choice: stored.etcd_choice.clone(),
-        ..Configuration::new(&options, &given, target.final_programs().clone())
+        ..Configuration::new(&options, &given, target.final_binaries().clone())
     };
-    configuration.in_process_of(&start_options.options)
+    configuration.with_process_options_of(&start_options.options)
 }
 
 /// Reconstructs options from `target`, in the format of an options file. Covers the options whose
 /// change affects members or is validated.
-fn implied_by(target: &Target) -> Value {
+fn options_implied_by(target: &Target) -> Value {
     let (needs, tuning, defaults) =
         (&target.needs, &target.tuning, Options::default().etcd);
     let (disk_type, disk_profiles) = match &target.disk {
@@ -131,7 +135,7 @@ pub(super) fn target_of_members(
         .values()
         .filter(|slot| slot.launch_config().is_some() && slot.placement().is_some())
         .min_by_key(|slot| {
-            slot.updating().is_some() || slot.update_failure().is_some()
+            slot.update_attempt().is_some() || slot.update_failure().is_some()
         })?;
     let (launch_config, placement) = slot.launch_config().zip(slot.placement())?;
     let highest_pod = state.slots().values().map(|slot| slot.pod().0).max()?;

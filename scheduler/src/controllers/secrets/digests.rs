@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::adapters::retired_secrets::{PASSWORD_ITERATIONS, TokenId, digest};
 
-pub(super) const TOKENS: &str = "scheduler.token_file";
-pub(super) const ROOT_PASSWORD: &str = "etcd.root_password";
+pub(super) const TOKEN_FILE_OPTION: &str = "scheduler.token_file";
+pub(super) const ROOT_PASSWORD_OPTION: &str = "etcd.root_password";
 
 /// The options that can contain a path, but do not name a credential file on the scheduler's host.
 /// Every other option with a path counts as a credential file, so that a new one cannot be
@@ -40,7 +40,7 @@ const PASSWORD_OPTIONS: [&str; 3] = [
 const STRETCHED_PREFIX: char = 's';
 
 /// Returns the path of each credential file, by the name of its option.
-pub(crate) fn files(options: &Options) -> BTreeMap<&'static str, PathBuf> {
+pub(crate) fn credential_files(options: &Options) -> BTreeMap<&'static str, PathBuf> {
     let rows = option_table().filter(|row| !NON_CREDENTIAL_OPTIONS.contains(&row.name));
     rows.filter_map(|row| match (row.value)(options) {
         _ if row.name == "scheduler.zookeeper_credentials" => {
@@ -68,14 +68,14 @@ pub(super) fn is_host_specific(option: &str) -> bool {
 
 /// The digest of one secret in a credential file: a line, a certificate or a key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Secret {
+pub(super) struct SecretDigest {
     pub(super) digest: String,
     /// Whether a standby must have exactly this secret. If false, any secret that the remote
     /// service accepts will do, and the standby tests its own.
     pub(super) is_required: bool,
 }
 
-impl Secret {
+impl SecretDigest {
     /// Stretches the digest of a password with many iterations, to slow down guessing. The input is
     /// the fast digest that release 1.4.0 stored, so stored digests can be converted without
     /// knowing the password.
@@ -94,40 +94,40 @@ impl Secret {
 }
 
 /// The digests of the secrets in each credential file, by the name of its option.
-pub(super) type Digests = BTreeMap<String, BTreeSet<Secret>>;
+pub(super) type Digests = BTreeMap<String, BTreeSet<SecretDigest>>;
 
 /// The digests of all credential files at one point in time.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Snapshot {
+pub(super) struct DigestSnapshot {
     pub(super) digests: Digests,
     /// Maps the digest of each line of the token file to the digest of that line's [`TokenId`].
     pub(super) token_ids: BTreeMap<String, String>,
 }
 
-impl Snapshot {
+impl DigestSnapshot {
     /// Reads and digests the credential files. Skips files that cannot be read, because the
     /// components that use them report the error.
     pub(super) fn read(files: &BTreeMap<&'static str, PathBuf>, key: &str) -> Self {
-        let mut snapshot = Snapshot::default();
+        let mut snapshot = DigestSnapshot::default();
         // Only regular files are read, because a pipe can be read only once.
         for (option, path) in files.iter().filter(|(_, path)| path.is_file()) {
             if let Ok(content) = std::fs::read(path) {
-                snapshot.add(option, &content, key);
+                snapshot.add_file(option, &content, key);
             }
         }
         snapshot
     }
 
-    pub(super) fn add(&mut self, option: &str, content: &[u8], key: &str) {
+    pub(super) fn add_file(&mut self, option: &str, content: &[u8], key: &str) {
         // Ignores an empty file, because a file is briefly empty while it is rewritten. Only the
         // token file may be empty on purpose.
-        if option != TOKENS && content.trim_ascii().is_empty() {
+        if option != TOKEN_FILE_OPTION && content.trim_ascii().is_empty() {
             return;
         }
         let secrets = self.digests.entry(option.to_owned()).or_default();
-        for part in parts(option, content) {
-            let secret = secret(option, &part, key);
-            if option == TOKENS {
+        for part in split_into_secrets(option, content) {
+            let secret = digest_secret(option, &part, key);
+            if option == TOKEN_FILE_OPTION {
                 self.token_ids
                     .insert(secret.digest.clone(), TokenId::of_line(&part).digest(key));
             }
@@ -136,11 +136,11 @@ impl Snapshot {
     }
 }
 
-fn parts(option: &str, content: &[u8]) -> Vec<String> {
+fn split_into_secrets(option: &str, content: &[u8]) -> Vec<String> {
     let text =
         text_file::decode(content).unwrap_or_else(|_| hex::encode(content.trim_ascii()));
     let blocks = pem::parse_many(&text).unwrap_or_default();
-    if option == ROOT_PASSWORD {
+    if option == ROOT_PASSWORD_OPTION {
         vec![text.trim().to_owned()]
     } else if blocks.is_empty() || option == "scheduler.ca_key_file" {
         text.lines()
@@ -153,8 +153,8 @@ fn parts(option: &str, content: &[u8]) -> Vec<String> {
     }
 }
 
-fn secret(option: &str, part: &str, key: &str) -> Secret {
-    let iterations = if option == ROOT_PASSWORD {
+fn digest_secret(option: &str, part: &str, key: &str) -> SecretDigest {
+    let iterations = if option == ROOT_PASSWORD_OPTION {
         PASSWORD_ITERATIONS
     } else {
         NonZeroU32::MIN
@@ -166,7 +166,7 @@ fn secret(option: &str, part: &str, key: &str) -> Secret {
         "backup.credentials" => part.contains("AGE_SECRET_KEY"),
         _ => true,
     };
-    Secret {
+    SecretDigest {
         digest: digest(part.as_bytes(), key, iterations),
         is_required,
     }

@@ -5,11 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::digests::{Digests, ROOT_PASSWORD, Secret, TOKENS, is_host_specific};
+use super::digests::{
+    Digests, ROOT_PASSWORD_OPTION, SecretDigest, TOKEN_FILE_OPTION, is_host_specific,
+};
 
 /// How many removed secrets are remembered for each option. The state store limits the size of an
 /// entry.
-const RETIRED_LIMIT: usize = 100;
+const MAX_RETIRED_PER_OPTION: usize = 100;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -23,7 +25,7 @@ pub(super) struct History {
     host: String,
     pub(super) current: Digests,
     /// The secrets that operators have removed from each option's file, oldest first.
-    retired: BTreeMap<String, Vec<Secret>>,
+    retired: BTreeMap<String, Vec<SecretDigest>>,
     /// The secrets in the operator's safe copy of the credential files, as far as they are known.
     kept: Option<Digests>,
     /// Maps the digest of each current or retired line of the token file to the digest of its token
@@ -33,7 +35,7 @@ pub(super) struct History {
 
 /// The options whose retired secrets are rejected even if a file still contains them. A retired
 /// secret of any other option may still be needed, for example to decrypt a backup.
-pub(super) const REVOCABLE_OPTIONS: [&str; 2] = [TOKENS, ROOT_PASSWORD];
+pub(super) const REVOCABLE_OPTIONS: [&str; 2] = [TOKEN_FILE_OPTION, ROOT_PASSWORD_OPTION];
 
 /// How a standby's credential files differ from those of the active scheduler.
 #[derive(Debug, Default, PartialEq)]
@@ -48,7 +50,7 @@ pub(crate) struct Comparison {
 impl History {
     /// Returns the ID of a secret. Lines of the token file that have the same token and scope have
     /// the same ID. For any other secret, the ID is its digest.
-    pub(super) fn id_of<'a>(&'a self, secret: &'a Secret) -> &'a String {
+    pub(super) fn id_of<'a>(&'a self, secret: &'a SecretDigest) -> &'a String {
         self.token_ids.get(&secret.digest).unwrap_or(&secret.digest)
     }
 
@@ -82,7 +84,7 @@ impl History {
         let is_outdated = |option: &str, local_secrets| {
             self.host != host
                 && !is_host_specific(option)
-                && self.problem(option, local_secrets).is_some()
+                && self.takeover_problem(option, local_secrets).is_some()
         };
         files
             .iter()
@@ -91,10 +93,10 @@ impl History {
             .collect()
     }
 
-    fn problem(
+    fn takeover_problem(
         &self,
         option: &str,
-        local_secrets: &BTreeSet<Secret>,
+        local_secrets: &BTreeSet<SecretDigest>,
     ) -> Option<&'static str> {
         let mut missing = self.current.get(option)?.difference(local_secrets);
         if self.has_retired(option, local_secrets) {
@@ -106,7 +108,7 @@ impl History {
         }
     }
 
-    fn has_retired(&self, option: &str, secrets: &BTreeSet<Secret>) -> bool {
+    fn has_retired(&self, option: &str, secrets: &BTreeSet<SecretDigest>) -> bool {
         self.retired
             .get(option)
             .into_iter()
@@ -154,32 +156,32 @@ impl History {
             }
             if !is_takeover || REVOCABLE_OPTIONS.contains(&option.as_str()) {
                 retired.extend(old.difference(&secrets).cloned());
-                retired.drain(..retired.len().saturating_sub(RETIRED_LIMIT));
+                retired.drain(..retired.len().saturating_sub(MAX_RETIRED_PER_OPTION));
             }
             changes.push((option, description));
         }
         let lines = self
             .current
-            .get(TOKENS)
+            .get(TOKEN_FILE_OPTION)
             .into_iter()
             .flatten()
-            .chain(self.retired.get(TOKENS).into_iter().flatten());
+            .chain(self.retired.get(TOKEN_FILE_OPTION).into_iter().flatten());
         let remembered_digests: BTreeSet<&String> =
             lines.map(|line| &line.digest).collect();
         self.token_ids
             .retain(|line, _| remembered_digests.contains(line));
         if self.kept.is_none() {
-            self.mark_kept();
+            self.mark_safe_copy_current();
         }
         changes
     }
 
-    pub(super) fn mark_kept(&mut self) {
+    pub(super) fn mark_safe_copy_current(&mut self) {
         self.kept = Some(self.current.clone());
     }
 
     /// Returns the options whose credential files differ from the operator's safe copy.
-    pub(super) fn changed_since_kept(&self) -> Vec<&str> {
+    pub(super) fn changed_since_safe_copy(&self) -> Vec<&str> {
         let changed = self.current.iter().filter(|(option, secrets)| {
             self.kept
                 .as_ref()
@@ -194,7 +196,7 @@ impl History {
             .iter()
             .filter(|(option, _)| !is_host_specific(option))
         {
-            if let Some(problem) = self.problem(option, local_secrets) {
+            if let Some(problem) = self.takeover_problem(option, local_secrets) {
                 comparison.problems.push(format!("its {option} {problem}"));
             } else if self
                 .current
@@ -213,9 +215,9 @@ mod tests {
     use super::*;
     use crate::controllers::secrets::digests;
 
-    fn file(option: &str, text: &str) -> Digests {
-        let mut snapshot = digests::Snapshot::default();
-        snapshot.add(option, text.as_bytes(), "key");
+    fn file_digests(option: &str, text: &str) -> Digests {
+        let mut snapshot = digests::DigestSnapshot::default();
+        snapshot.add_file(option, text.as_bytes(), "key");
         snapshot.digests
     }
 
@@ -223,12 +225,17 @@ mod tests {
     fn a_standby_is_ready_if_a_takeover_locks_out_and_brings_back_nothing() {
         // `expected` is the number of problems and the number of harmless differences.
         for (option, active, standby, expected) in [
-            (TOKENS, &["a\nb"][..], "\u{feff}b\r\n# note\r\na", (0, 0)),
-            (TOKENS, &["a"], "a\nb", (0, 1)),
-            (TOKENS, &["a\nb"], "a", (1, 0)),
-            (TOKENS, &["a\nb", "b"], "a\nb", (1, 0)),
-            (TOKENS, &["a\nb", "b", "a\nb"], "a\nb", (0, 0)),
-            (digests::ROOT_PASSWORD, &["#a"], "#b", (1, 0)),
+            (
+                TOKEN_FILE_OPTION,
+                &["a\nb"][..],
+                "\u{feff}b\r\n# note\r\na",
+                (0, 0),
+            ),
+            (TOKEN_FILE_OPTION, &["a"], "a\nb", (0, 1)),
+            (TOKEN_FILE_OPTION, &["a\nb"], "a", (1, 0)),
+            (TOKEN_FILE_OPTION, &["a\nb", "b"], "a\nb", (1, 0)),
+            (TOKEN_FILE_OPTION, &["a\nb", "b", "a\nb"], "a\nb", (0, 0)),
+            (digests::ROOT_PASSWORD_OPTION, &["#a"], "#b", (1, 0)),
             ("scheduler.ca_key_file", &["a\nb"], "a", (0, 1)),
             ("scheduler.tls_key", &["a"], "b", (0, 0)),
             ("backup.credentials", &["AWS_ID=a"], "AWS_ID=b", (0, 1)),
@@ -243,10 +250,10 @@ mod tests {
             let mut history = History::default();
             let events: usize = active
                 .iter()
-                .map(|text| history.update("host", file(option, text)).len())
+                .map(|text| history.update("host", file_digests(option, text)).len())
                 .sum();
             assert_eq!(events, active.len() - 1);
-            let found = history.compare(&file(option, standby));
+            let found = history.compare(&file_digests(option, standby));
             assert_eq!(
                 (found.problems.len(), found.differences.len()),
                 expected,
@@ -260,20 +267,20 @@ mod tests {
         let mut history = History::default();
         for (text, is_outdated) in [("a", false), ("b", true), ("a", false), ("c", true)]
         {
-            history.update("host", file(TOKENS, text));
+            history.update("host", file_digests(TOKEN_FILE_OPTION, text));
             assert_eq!(
-                history.changed_since_kept() == [TOKENS],
+                history.changed_since_safe_copy() == [TOKEN_FILE_OPTION],
                 is_outdated,
                 "{text}"
             );
         }
-        history.update("host", file("scheduler.tls_key", "a"));
-        history.mark_kept();
+        history.update("host", file_digests("scheduler.tls_key", "a"));
+        history.mark_safe_copy_current();
         assert_eq!(
-            history.update("other host", file("scheduler.tls_key", "b")),
+            history.update("other host", file_digests("scheduler.tls_key", "b")),
             []
         );
-        assert!(history.changed_since_kept().is_empty());
+        assert!(history.changed_since_safe_copy().is_empty());
     }
 
     #[test]
@@ -284,12 +291,14 @@ mod tests {
         let state = crate::release_1_7_0::State::new();
         let store = state.open();
         let entry = serde_json::json!({"format": 1, "value": sample});
-        store.put_sample(super::super::KEY, &entry.to_string());
+        store.put_sample(super::super::ENTRY_KEY, &entry.to_string());
         store.upgrade().unwrap();
-        let history =
-            crate::adapters::store::Entry::<History>::read(&store, super::super::KEY)
-                .unwrap();
-        assert_eq!(history.current, file(OPTION, "secret"));
+        let history = crate::adapters::store::Entry::<History>::read(
+            &store,
+            super::super::ENTRY_KEY,
+        )
+        .unwrap();
+        assert_eq!(history.current, file_digests(OPTION, "secret"));
         let json = serde_json::to_string(&history).unwrap();
         assert!(!json.contains("ffab61b68fa3be93"));
     }
@@ -299,7 +308,7 @@ mod tests {
         let sample = r#"{"key": "key", "scheduler": "s", "host": "h", "kept": {}, "retired": {"o": []},
             "current": {"o": [{"digest": "ffab61b68fa3be93", "is_required": true}]}}"#;
         let history: History = serde_json::from_str(sample).unwrap();
-        assert_eq!(history.current, file("o", "secret"));
-        assert_eq!(history.changed_since_kept(), ["o"]);
+        assert_eq!(history.current, file_digests("o", "secret"));
+        assert_eq!(history.changed_since_safe_copy(), ["o"]);
     }
 }

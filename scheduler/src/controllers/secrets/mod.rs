@@ -10,15 +10,15 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-pub(crate) use digests::files;
-use digests::{ROOT_PASSWORD, Snapshot};
+pub(crate) use digests::credential_files;
+use digests::{DigestSnapshot, ROOT_PASSWORD_OPTION};
 use etcd_api::What;
 use etcd_config::Options;
 use etcd_planner::model::state::TargetId;
 use etcd_planner::status::facts::{OutdatedContent, OutdatedFile};
 use history::{Comparison, History};
 use parking_lot::{Mutex, MutexGuard};
-use revocation::{Outdated, Revocations};
+use revocation::{OutdatedKind, Revocations};
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -31,7 +31,7 @@ use crate::state::facts::FactSender;
 use crate::state::published::PublishedReceiver;
 use crate::telemetry::events::{EventLog, NewEvent};
 
-const KEY: &str = "secret-digests";
+const ENTRY_KEY: &str = "secret-digests";
 
 /// The digests of the active scheduler's credential files, as a standby reads them from the state
 /// store.
@@ -42,7 +42,7 @@ impl ActiveSecrets {
     /// Reads the digests from the state store. The result is empty if they were not written by the
     /// scheduler `active`, for example because it runs a release before 1.4.0.
     pub(crate) fn read(store: &Store, active: Option<&str>) -> Self {
-        let history = Entry::<History>::read(store, KEY).ok();
+        let history = Entry::<History>::read(store, ENTRY_KEY).ok();
         ActiveSecrets(
             history
                 .filter(|history| active.is_none_or(|active| active == history.scheduler))
@@ -52,7 +52,9 @@ impl ActiveSecrets {
 
     pub(crate) fn compare(&self, standby: &Options) -> Comparison {
         let history = &self.0;
-        history.compare(&Snapshot::read(&files(standby), &history.key).digests)
+        history.compare(
+            &DigestSnapshot::read(&credential_files(standby), &history.key).digests,
+        )
     }
 }
 
@@ -67,7 +69,7 @@ pub(crate) struct SecretWatcher {
     options: Options,
     /// This lock is held while the files are read, so that an older snapshot is never applied after
     /// a newer one.
-    watched: Mutex<WatchedFiles>,
+    watched_files: Mutex<WatchedFiles>,
     revocations: Mutex<Revocations>,
 }
 
@@ -75,18 +77,19 @@ pub(crate) struct SecretWatcher {
 struct WatchedFiles {
     target: TargetId,
     paths: BTreeMap<&'static str, PathBuf>,
-    snapshot: Arc<CredentialFile<Snapshot>>,
+    snapshot: Arc<CredentialFile<DigestSnapshot>>,
 }
 
 impl WatchedFiles {
     fn new(target: TargetId, options: &Options, key: String) -> Self {
-        let (paths, paths_to_read) = (files(options), files(options));
-        let read = move || Ok(Snapshot::read(&paths_to_read, &key));
+        let (paths, paths_to_read) =
+            (credential_files(options), credential_files(options));
+        let read = move || Ok(DigestSnapshot::read(&paths_to_read, &key));
         WatchedFiles {
             target,
             snapshot: CredentialFile::new(
                 paths.values().cloned().collect(),
-                Snapshot::default(),
+                DigestSnapshot::default(),
                 read,
             ),
             paths,
@@ -106,7 +109,7 @@ impl SecretWatcher {
         store: &Arc<Store>,
         options: &Options,
     ) -> Result<Self, StoreError> {
-        let (entry, mut history) = Entry::<History>::open(store, KEY)?;
+        let (entry, mut history) = Entry::<History>::open(store, ENTRY_KEY)?;
         if history.key.is_empty() {
             history.key = uuid::Uuid::new_v4().to_string();
         }
@@ -126,7 +129,7 @@ impl SecretWatcher {
                 history,
                 &watched.snapshot.current(),
             )),
-            watched: Mutex::new(watched),
+            watched_files: Mutex::new(watched),
         };
         watcher.read_files()?;
         Ok(watcher)
@@ -156,7 +159,7 @@ impl SecretWatcher {
     /// Reads the credential files, updates the revoked secrets, and publishes the changes as events
     /// and findings. This function blocks.
     pub(crate) fn read_files(&self) -> Result<(), StoreError> {
-        let mut watched = self.watched.lock();
+        let mut watched = self.watched_files.lock();
         let target = self.published.borrow().target_id.clone();
         if target != watched.target
             && let Some(stored) = self.store.options(&target)?
@@ -205,9 +208,9 @@ impl SecretWatcher {
                 warn!("{new}");
             }
             findings.outdated_files = outdated;
-            findings.changed_since_kept = revocations
+            findings.changed_since_safe_copy = revocations
                 .history
-                .changed_since_kept()
+                .changed_since_safe_copy()
                 .into_iter()
                 .map(str::to_owned)
                 .collect();
@@ -217,22 +220,22 @@ impl SecretWatcher {
 
     /// Records that the operator has made a safe copy of the credential files in the state in which
     /// they were last read.
-    pub(crate) async fn mark_kept(self: &Arc<Self>) {
-        self.revocations().history.mark_kept();
+    pub(crate) async fn mark_safe_copy_current(self: &Arc<Self>) {
+        self.revocations().history.mark_safe_copy_current();
         self.refresh().await;
     }
 }
 
-fn outdated_file(option: &str, path: &Path, outdated: Outdated) -> OutdatedFile {
+fn outdated_file(option: &str, path: &Path, outdated: OutdatedKind) -> OutdatedFile {
     OutdatedFile {
         option: option.to_owned(),
         path: path.to_owned(),
         scheduler: this_scheduler(),
         content: match outdated {
-            Outdated::Unfiltered => OutdatedContent::Differs,
-            _ if option == ROOT_PASSWORD => OutdatedContent::EarlierPassword,
-            Outdated::SomeRetired => OutdatedContent::SomeTokensRevoked,
-            Outdated::AllRetired => OutdatedContent::AllTokensRevoked,
+            OutdatedKind::Unfiltered => OutdatedContent::Differs,
+            _ if option == ROOT_PASSWORD_OPTION => OutdatedContent::EarlierPassword,
+            OutdatedKind::SomeRetired => OutdatedContent::SomeTokensRevoked,
+            OutdatedKind::AllRetired => OutdatedContent::AllTokensRevoked,
         },
     }
 }

@@ -6,13 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::digests::{Digests, ROOT_PASSWORD, Snapshot, TOKENS};
+use super::digests::{DigestSnapshot, Digests, ROOT_PASSWORD_OPTION, TOKEN_FILE_OPTION};
 use super::history::{History, REVOCABLE_OPTIONS};
-use crate::adapters::retired_secrets::RetiredSecrets;
+use crate::adapters::retired_secrets::RevokedDigests;
 
 /// In what way a credential file of the active scheduler is outdated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outdated {
+pub(super) enum OutdatedKind {
     /// The file contains some revoked secrets, which are ignored.
     SomeRetired,
     /// Every secret in the file is revoked.
@@ -24,18 +24,18 @@ pub(super) enum Outdated {
 pub(super) struct Revocations {
     pub(super) history: History,
     /// The outdated files, by the name of their option.
-    pub(super) outdated: BTreeMap<String, Outdated>,
+    pub(super) outdated: BTreeMap<String, OutdatedKind>,
     /// The IDs of the revoked secrets, by the name of their option.
     revoked: BTreeMap<&'static str, BTreeSet<String>>,
     /// The revoked IDs that this scheduler has seen missing from their file. Such a secret becomes
     /// valid again if it returns to the file.
     seen_absent: BTreeSet<String>,
     /// The digests of the files at the previous read.
-    previous: Digests,
+    previous_digests: Digests,
 }
 
 impl Revocations {
-    pub(super) fn new(mut history: History, files: &Snapshot) -> Self {
+    pub(super) fn new(mut history: History, files: &DigestSnapshot) -> Self {
         history.token_ids.extend(files.token_ids.clone());
         Revocations {
             revoked: REVOCABLE_OPTIONS
@@ -44,15 +44,15 @@ impl Revocations {
             history,
             outdated: BTreeMap::new(),
             seen_absent: BTreeSet::new(),
-            previous: Digests::new(),
+            previous_digests: Digests::new(),
         }
     }
 
-    pub(super) fn retired_secrets(&self) -> RetiredSecrets {
-        RetiredSecrets {
-            key: self.history.key.clone(),
-            tokens: self.revoked[TOKENS].clone(),
-            passwords: self.revoked[ROOT_PASSWORD].clone(),
+    pub(super) fn retired_secrets(&self) -> RevokedDigests {
+        RevokedDigests {
+            salt: self.history.key.clone(),
+            tokens: self.revoked[TOKEN_FILE_OPTION].clone(),
+            passwords: self.revoked[ROOT_PASSWORD_OPTION].clone(),
         }
     }
 
@@ -61,23 +61,24 @@ impl Revocations {
     pub(super) fn update(
         &mut self,
         host: &str,
-        files: &Snapshot,
+        files: &DigestSnapshot,
     ) -> Vec<(String, String)> {
         self.history.token_ids.extend(files.token_ids.clone());
-        self.outdated
-            .retain(|option, _| self.previous.get(option) == files.digests.get(option));
+        self.outdated.retain(|option, _| {
+            self.previous_digests.get(option) == files.digests.get(option)
+        });
         for option in self.history.outdated_at_takeover(host, &files.digests) {
-            self.outdated.insert(option, Outdated::Unfiltered);
+            self.outdated.insert(option, OutdatedKind::Unfiltered);
         }
         let mut in_force = files.digests.clone();
         for option in REVOCABLE_OPTIONS {
-            self.filter(option, &mut in_force);
+            self.remove_revoked(option, &mut in_force);
         }
-        self.previous.extend(files.digests.clone());
+        self.previous_digests.extend(files.digests.clone());
         self.history.update(host, in_force)
     }
 
-    fn filter(&mut self, option: &'static str, files: &mut Digests) {
+    fn remove_revoked(&mut self, option: &'static str, files: &mut Digests) {
         self.outdated.remove(option);
         let (Some(secrets), Some(revoked)) =
             (files.get_mut(option), self.revoked.get_mut(option))
@@ -99,14 +100,14 @@ impl Revocations {
         }
         secrets.retain(|secret| !revoked.contains(self.history.id_of(secret)));
         let kind = if secrets.is_empty() {
-            Outdated::AllRetired
+            OutdatedKind::AllRetired
         } else {
-            Outdated::SomeRetired
+            OutdatedKind::SomeRetired
         };
         self.outdated.insert(option.to_owned(), kind);
         // Keeps the current secrets that this outdated file has never contained. They were not
         // removed from it, so they must not be recorded as retired.
-        let previous = self.previous.get(option);
+        let previous = self.previous_digests.get(option);
         let current = self.history.current.get(option).into_iter().flatten();
         secrets.extend(
             current
@@ -125,14 +126,14 @@ mod tests {
 
     /// Returns the revocations after a sequence of `steps`, each of which is the active host and
     /// the content of its file. A change of the host simulates a takeover.
-    fn after(option: &str, steps: &[(&str, &str)]) -> Revocations {
+    fn revocations_after(option: &str, steps: &[(&str, &str)]) -> Revocations {
         let mut active = (
             None,
-            Revocations::new(History::default(), &Snapshot::default()),
+            Revocations::new(History::default(), &DigestSnapshot::default()),
         );
         for (host, content) in steps {
-            let mut files = Snapshot::default();
-            files.add(option, content.as_bytes(), "");
+            let mut files = DigestSnapshot::default();
+            files.add_file(option, content.as_bytes(), "");
             if active.0 != Some(host) {
                 let stored = serde_json::to_string(&active.1.history).unwrap();
                 active = (
@@ -148,10 +149,10 @@ mod tests {
     #[test]
     fn a_secret_returns_only_if_the_active_scheduler_sees_it_come_back() {
         for (option, old, new) in [
-            (TOKENS, "read:old", "read:new"),
-            (TOKENS, "operate:old", "operate:new"),
-            (TOKENS, "write:old", "write:new"),
-            (ROOT_PASSWORD, "old", "new"),
+            (TOKEN_FILE_OPTION, "read:old", "read:new"),
+            (TOKEN_FILE_OPTION, "operate:old", "operate:new"),
+            (TOKEN_FILE_OPTION, "write:old", "write:new"),
+            (ROOT_PASSWORD_OPTION, "old", "new"),
         ] {
             for (steps, expected) in [
                 (&[("a", old), ("a", new), ("b", old)][..], [true, false]),
@@ -174,7 +175,7 @@ mod tests {
                     [false, true],
                 ),
             ] {
-                let retired = after(option, steps).retired_secrets();
+                let retired = revocations_after(option, steps).retired_secrets();
                 let found = [old, new].map(|secret| {
                     retired.has_token(TokenId::of_line(secret))
                         || retired.has_password(secret)
@@ -186,30 +187,30 @@ mod tests {
 
     #[test]
     fn an_outdated_file_is_reported_until_it_is_corrected() {
-        const KEYS: &str = "backup.credentials";
+        const BACKUP_CREDENTIALS: &str = "backup.credentials";
         for (option, steps, expected) in [
             (
-                TOKENS,
+                TOKEN_FILE_OPTION,
                 &[("a", "t alice"), ("a", "t bob"), ("b", "t alice")][..],
                 None,
             ),
             (
-                TOKENS,
+                TOKEN_FILE_OPTION,
                 &[("a", "t alice"), ("a", "u"), ("b", "write:t bob")],
-                Some(Outdated::AllRetired),
+                Some(OutdatedKind::AllRetired),
             ),
             (
-                TOKENS,
+                TOKEN_FILE_OPTION,
                 &[("a", "t\nu"), ("a", "read:t\nu"), ("b", "t\nu")],
-                Some(Outdated::SomeRetired),
+                Some(OutdatedKind::SomeRetired),
             ),
             (
-                TOKENS,
+                TOKEN_FILE_OPTION,
                 &[("a", "t\nu"), ("a", "u"), ("b", "t\nu"), ("b", "u")],
                 None,
             ),
             (
-                TOKENS,
+                TOKEN_FILE_OPTION,
                 &[
                     ("a", "t\nu"),
                     ("a", "u"),
@@ -217,15 +218,15 @@ mod tests {
                     ("b", "t"),
                     ("a", "u"),
                 ],
-                Some(Outdated::AllRetired),
+                Some(OutdatedKind::AllRetired),
             ),
             (
-                KEYS,
+                BACKUP_CREDENTIALS,
                 &[("a", "AGE_SECRET_KEY=k"), ("b", "AGE_SECRET_KEY=j")],
-                Some(Outdated::Unfiltered),
+                Some(OutdatedKind::Unfiltered),
             ),
             (
-                KEYS,
+                BACKUP_CREDENTIALS,
                 &[
                     ("a", "AGE_SECRET_KEY=k"),
                     ("b", "AGE_SECRET_KEY=j"),
@@ -235,7 +236,10 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                after(option, steps).outdated.get(option).copied(),
+                revocations_after(option, steps)
+                    .outdated
+                    .get(option)
+                    .copied(),
                 expected,
                 "{steps:?}"
             );

@@ -1,31 +1,31 @@
-use super::digests::TOKENS;
+use super::digests::TOKEN_FILE_OPTION;
 use super::*;
 use crate::release_1_7_0::{self as release, State};
 
 fn history() -> History {
-    let state = State::with("entries/secret-digests.json");
+    let state = State::with_entry("entries/secret-digests.json");
     let store = state.open();
     store.upgrade().unwrap();
-    Entry::<History>::read(&store, KEY).unwrap()
+    Entry::<History>::read(&store, ENTRY_KEY).unwrap()
 }
 
 #[test]
 fn unchanged_files_have_the_digests_of_1_7_0() {
     let history = history();
-    let mut files = Snapshot::default();
+    let mut files = DigestSnapshot::default();
     for (option, content) in [
         (
-            TOKENS,
+            TOKEN_FILE_OPTION,
             b"throwaway-second-token-of-the-samples-0123456789".to_vec(),
         ),
-        (ROOT_PASSWORD, b"throwaway-root-password".to_vec()),
+        (ROOT_PASSWORD_OPTION, b"throwaway-root-password".to_vec()),
         ("scheduler.ca_key_file", release::read("throwaway-ca.key")),
         (
             "backup.credentials",
             release::read("throwaway-backup-credentials"),
         ),
     ] {
-        files.add(option, &content, &history.key);
+        files.add_file(option, &content, &history.key);
     }
     assert_eq!(history.current, files.digests);
 }
@@ -33,20 +33,25 @@ fn unchanged_files_have_the_digests_of_1_7_0() {
 #[test]
 fn a_token_that_1_7_0_has_revoked_stays_revoked() {
     let history = history();
-    let mut earlier = Snapshot::default();
+    let mut earlier = DigestSnapshot::default();
     let token = b"throwaway-first-token-of-the-samples-0123456789";
-    earlier.add(TOKENS, token, &history.key);
+    earlier.add_file(TOKEN_FILE_OPTION, token, &history.key);
     assert_eq!(earlier.token_ids.len(), 1);
     assert!(
         history
-            .retired_ids(TOKENS)
+            .retired_ids(TOKEN_FILE_OPTION)
             .iter()
             .eq(earlier.token_ids.values())
     );
-    assert!(history.changed_since_kept().into_iter().eq([TOKENS]));
+    assert!(
+        history
+            .changed_since_safe_copy()
+            .into_iter()
+            .eq([TOKEN_FILE_OPTION])
+    );
 }
 
 #[test]
 fn the_entry_of_2_0_0_opens_whole() {
-    crate::release_2_0_0::assert_entry_round_trips::<History>(KEY);
+    crate::release_2_0_0::assert_entry_round_trips::<History>(ENTRY_KEY);
 }

@@ -81,7 +81,7 @@ impl EncryptedCopy {
 /// Chooses the copy to restore among `candidates`, the newest copy of each installation. Prefers
 /// the newest copy from the same Mesos `masters`, and otherwise takes the only candidate. Returns
 /// `None` if the operator has to choose.
-pub(super) fn choose<'a>(
+pub(super) fn choose_copy_to_restore<'a>(
     candidates: &'a [StateCopy],
     masters: &[String],
 ) -> Option<&'a StateCopy> {
@@ -99,7 +99,7 @@ pub(super) fn choose<'a>(
 
 /// Returns the copies that no backup needs: those of the installation's `own_copies` (oldest first)
 /// that a newer copy had replaced before the oldest backup began.
-pub(super) fn expired(
+pub(super) fn expired_copies(
     own_copies: &[StateCopyId],
     oldest_backup_ms: u64,
 ) -> &[StateCopyId] {
@@ -167,7 +167,8 @@ mod tests {
             copy(3, "drill"),
         ];
         let chosen = |candidates: &[StateCopy], masters: &str| {
-            choose(candidates, &[masters.into()]).map(|copy| copy.id.number)
+            choose_copy_to_restore(candidates, &[masters.into()])
+                .map(|copy| copy.id.number)
         };
         assert_eq!(chosen(&all, "production"), Some(2));
         assert_eq!(chosen(&all, "new"), None);
@@ -178,7 +179,7 @@ mod tests {
     fn a_copy_stays_as_long_as_a_backup_of_its_time() {
         let own_copies = [10, 20, 30].map(|number| copy(number, "").id);
         assert_eq!(
-            [0, 19, 20, 99].map(|oldest| expired(&own_copies, oldest).len()),
+            [0, 19, 20, 99].map(|oldest| expired_copies(&own_copies, oldest).len()),
             [0, 0, 1, 2]
         );
     }

@@ -11,7 +11,7 @@ pub(crate) use copy::StateCopy;
 use copy::{EncryptedCopy, SavedState};
 use etcd_backup::store::StateCopyId;
 use etcd_config::Options;
-pub(crate) use recovery::newest_readable;
+pub(crate) use recovery::newest_readable_copies;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -19,7 +19,7 @@ use tracing::{info, warn};
 use super::certificates::{self, CertificateError, Certificates};
 use super::findings::ControllerFindings;
 use crate::adapters::credential_file;
-use crate::adapters::mesos::adoption::LostState;
+use crate::adapters::mesos::adoption::StateRecovery;
 use crate::adapters::store::{Entry, Store, StoreError};
 use crate::state::clock;
 use crate::state::facts::FactSender;
@@ -27,7 +27,7 @@ use crate::state::published::{Published, PublishedReceiver};
 use etcd_backup_service::BackupError;
 use etcd_backup_service::BackupService;
 
-const KEY: &str = "installation";
+const ENTRY_KEY: &str = "installation";
 /// How often the newest copy is read back, to detect that it was deleted or damaged.
 const READ_BACK_INTERVAL: Duration = Duration::from_secs(600);
 const RETRY_INTERVAL: Duration = Duration::from_secs(20);
@@ -101,7 +101,7 @@ pub(crate) struct StateCopies {
     /// This lock is held while an operator's decision to restore or ignore the lost state is
     /// carried out.
     installation: tokio::sync::Mutex<Installation>,
-    lost: watch::Sender<LostState>,
+    lost_state: watch::Sender<StateRecovery>,
 }
 
 impl StateCopies {
@@ -109,7 +109,7 @@ impl StateCopies {
         dependencies: StateCopyDependencies,
         options: &Options,
     ) -> Result<Self, StoreError> {
-        let (entry, installation) = Entry::open(&dependencies.store, KEY)?;
+        let (entry, installation) = Entry::open(&dependencies.store, ENTRY_KEY)?;
         Ok(StateCopies {
             backups: dependencies.backups,
 
@@ -121,7 +121,7 @@ impl StateCopies {
             masters: options.scheduler.masters.clone(),
             entry,
             installation: tokio::sync::Mutex::new(installation),
-            lost: watch::Sender::new(LostState::Undecided(None)),
+            lost_state: watch::Sender::new(StateRecovery::Undecided(None)),
         })
     }
 
@@ -134,7 +134,7 @@ impl StateCopies {
             && self.backups.facts().options().store.is_some()
     }
 
-    fn report(&self, failure: Option<String>) {
+    fn report_failure(&self, failure: Option<String>) {
         self.findings
             .send_modify(|findings| findings.state_copy_failure = failure);
     }
@@ -146,7 +146,7 @@ impl StateCopies {
             let state = &published.state;
             (
                 published.target_id.clone(),
-                state.authority().clone(),
+                state.ca_state().clone(),
                 state.has_begun(),
                 state.uninstall().is_some(),
             )
@@ -178,11 +178,11 @@ impl StateCopies {
                             .as_ref()
                             .map_or(READ_BACK_INTERVAL, |_| RETRY_INTERVAL);
                     last_inputs = inputs;
-                    self.report(failure);
+                    self.report_failure(failure);
                 }
             } else {
                 last_inputs = None;
-                self.report(None);
+                self.report_failure(None);
             }
             tokio::select! {
                 () = changes.next_or_retry() => {}
@@ -210,7 +210,7 @@ impl StateCopies {
             && certificates::are_needed(&published.target, state);
         if needs_cas
             && !state
-                .authority()
+                .ca_state()
                 .trusted_by_clients()
                 .iter()
                 .all(|number| cas.contains_key(number))
@@ -223,7 +223,7 @@ impl StateCopies {
             options: target?
                 .and_then(|target| target.given)
                 .ok_or(StateCopyError::Interrupted)?,
-            authority: state.authority().clone(),
+            authority: state.ca_state().clone(),
             cas,
         })
     }
@@ -237,7 +237,10 @@ impl StateCopies {
             self.certificates.keys_for_writing()?,
         );
         let mut installation = self.installation.lock().await;
-        let name = installation.name.get_or_insert_with(random_name).clone();
+        let name = installation
+            .name
+            .get_or_insert_with(random_installation_name)
+            .clone();
         self.entry.save(|| installation.clone()).await;
         drop(installation);
 
@@ -247,7 +250,7 @@ impl StateCopies {
         let is_current = match own_copies.last() {
             // A copy that cannot be read, for example in an archive storage class, is useless and
             // counts as outdated.
-            Some(id) => read(&store, id)
+            Some(id) => read_encrypted_copy(&store, id)
                 .await
                 .is_ok_and(|file| file.is_current(id, &state, &keys)),
             None => false,
@@ -283,7 +286,8 @@ impl StateCopies {
         } else {
             None
         };
-        for id in copy::expired(&own_copies, oldest_backup_ms.unwrap_or_default()) {
+        for id in copy::expired_copies(&own_copies, oldest_backup_ms.unwrap_or_default())
+        {
             if let Err(error) = store.delete_state_copy(id).await {
                 warn!(%id, %error, "cannot delete an old copy of the state");
                 break;
@@ -295,14 +299,14 @@ impl StateCopies {
 
 /// Reads a state copy from the backup store. A damaged file is returned as a copy without
 /// ciphertexts, which no key decrypts.
-async fn read(
+async fn read_encrypted_copy(
     store: &etcd_backup::Store,
     id: &StateCopyId,
 ) -> Result<EncryptedCopy, etcd_backup::StoreError> {
     Ok(serde_json::from_slice(&store.read_state_copy(id).await?).unwrap_or_default())
 }
 
-fn random_name() -> String {
+fn random_installation_name() -> String {
     hex::encode(&uuid::Uuid::new_v4().as_bytes()[..6])
 }
 

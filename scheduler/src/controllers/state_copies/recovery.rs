@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use etcd_backup::store::StateCopyId;
 use etcd_backup::{Store, StoreError};
-use etcd_planner::model::adoption::NotAdopted;
+use etcd_planner::model::adoption::AdoptionRefusal;
 use etcd_planner::{Event, WaitingReason};
 use tokio::sync::watch;
 
 use super::{
-    Installation, StateCopies, StateCopy, StateCopyError, copy, random_name, read,
+    Installation, StateCopies, StateCopy, StateCopyError, copy, random_installation_name,
+    read_encrypted_copy,
 };
-use crate::adapters::mesos::adoption::LostState;
+use crate::adapters::mesos::adoption::StateRecovery;
 use crate::controllers::certificates::Key;
 
 /// How long a restore waits for the event loop to commit the restored CA numbers to the state
@@ -21,11 +22,11 @@ use crate::controllers::certificates::Key;
 const PERSIST_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Installation {
-    fn lost_state(&self) -> LostState {
+    fn lost_state(&self) -> StateRecovery {
         if self.has_restored_cas {
-            LostState::Restored
+            StateRecovery::Restored
         } else {
-            LostState::NotRestored
+            StateRecovery::NotRestored
         }
     }
 }
@@ -36,7 +37,7 @@ fn describe(copy: &StateCopy) -> String {
 
 /// Returns the newest state copy of each installation that one of the `keys` decrypts, or only the
 /// copy with the ID `requested_id`. Also returns the IDs of all copies in the store.
-pub(crate) async fn newest_readable(
+pub(crate) async fn newest_readable_copies(
     store: &Store,
     keys: &[Key],
     requested_id: Option<&str>,
@@ -47,7 +48,7 @@ pub(crate) async fn newest_readable(
         for id in installation.iter().rev().filter(|id| {
             requested_id.is_none_or(|requested_id| requested_id == id.to_string())
         }) {
-            let file = read(store, id).await?;
+            let file = read_encrypted_copy(store, id).await?;
             if let Some(copy) = keys.iter().find_map(|key| file.decrypt(id, key)) {
                 found.push(copy);
                 break;
@@ -58,8 +59,8 @@ pub(crate) async fn newest_readable(
 }
 
 impl StateCopies {
-    pub(crate) fn lost_state(&self) -> watch::Receiver<LostState> {
-        self.lost.subscribe()
+    pub(crate) fn lost_state(&self) -> watch::Receiver<StateRecovery> {
+        self.lost_state.subscribe()
     }
 
     pub(super) async fn look_for_lost_state(&self) {
@@ -67,25 +68,27 @@ impl StateCopies {
         if self.installation.lock().await.name.is_none() && self.is_configured() {
             not_adopted_reason = match self.candidates(None).await {
                 Ok((found, _)) => {
-                    (!found.is_empty()).then_some(NotAdopted::StateCopyFound)
+                    (!found.is_empty()).then_some(AdoptionRefusal::StateCopyFound)
                 }
-                Err(error) => Some(NotAdopted::StateCopiesUnreadable(error.to_string())),
+                Err(error) => {
+                    Some(AdoptionRefusal::StateCopiesUnreadable(error.to_string()))
+                }
             };
         }
         // Checks the installation again, because an operator may have restored or ignored the
         // copies during the search.
         let installation = self.installation.lock().await;
         let new_state = if installation.name.is_none() && not_adopted_reason.is_some() {
-            LostState::Undecided(not_adopted_reason)
+            StateRecovery::Undecided(not_adopted_reason)
         } else {
             installation.lost_state()
         };
-        self.lost.send_if_modified(|state| {
+        self.lost_state.send_if_modified(|state| {
             std::mem::replace(state, new_state.clone()) != new_state
         });
     }
 
-    /// Returns the result of [`newest_readable`]. Copies of uninstalled installations are left out,
+    /// Returns the result of [`newest_readable_copies`]. Copies of uninstalled installations are left out,
     /// unless one is named by `requested_id`.
     async fn candidates(
         &self,
@@ -94,9 +97,12 @@ impl StateCopies {
         let store = self.backups.open_store().await?;
         self.certificates.fetch_key().await;
         let keys = self.certificates.keys_for_reading();
-        let (mut found, ids) =
-            newest_readable(&store, keys.as_deref().unwrap_or_default(), requested_id)
-                .await?;
+        let (mut found, ids) = newest_readable_copies(
+            &store,
+            keys.as_deref().unwrap_or_default(),
+            requested_id,
+        )
+        .await?;
         if !ids.is_empty() {
             keys?;
             if found.is_empty() && requested_id.is_none() {
@@ -117,7 +123,7 @@ impl StateCopies {
             return Err(StateCopyError::NotConfigured);
         }
         let (found, ids) = self.candidates(requested_id).await?;
-        let chosen = match copy::choose(&found, &self.masters) {
+        let chosen = match copy::choose_copy_to_restore(&found, &self.masters) {
             Some(chosen) => chosen,
             None if found.is_empty() => return Err(StateCopyError::NotFound),
             None => {
@@ -127,9 +133,13 @@ impl StateCopies {
             }
         };
         // The error is ignored here, because `status` shows a failed listing of the backups.
-        let _ = self.backups.refresh().await;
-        let mut warnings =
-            Vec::from_iter(self.backups.facts().moved.map(|moved| format!("{moved}.")));
+        let _ = self.backups.refresh_listing().await;
+        let mut warnings = Vec::from_iter(
+            self.backups
+                .facts()
+                .moved_store
+                .map(|moved| format!("{moved}.")),
+        );
         if let Some(newest) = ids
             .iter()
             .rfind(|id| id.installation == chosen.id.installation && **id > chosen.id)
@@ -156,12 +166,13 @@ impl StateCopies {
     /// Fails unless the scheduler has no state and is waiting for an operator's decision about the
     /// lost state. Only then is it certain that no certificate has been issued and no member
     /// launched.
-    pub(crate) fn validate_waiting(&self) -> Result<(), StateCopyError> {
+    pub(crate) fn validate_awaiting_decision(&self) -> Result<(), StateCopyError> {
         let published = self.published();
-        let is_waiting = matches!(
-            published.facts.service_waiting,
-            Some(WaitingReason::NotAdopted { .. })
-        ) || matches!(*self.lost.borrow(), LostState::Undecided(_));
+        let is_waiting =
+            matches!(
+                published.facts.service_waiting,
+                Some(WaitingReason::NotAdopted { .. })
+            ) || matches!(*self.lost_state.borrow(), StateRecovery::Undecided(_));
         if published.state.has_begun() {
             Err(StateCopyError::HasState)
         } else if is_waiting {
@@ -175,10 +186,12 @@ impl StateCopies {
     /// CAs and options.
     pub(crate) async fn ignore(&self) -> Result<(), StateCopyError> {
         let mut installation = self.installation.lock().await;
-        self.validate_waiting()?;
-        installation.name.get_or_insert_with(random_name);
+        self.validate_awaiting_decision()?;
+        installation
+            .name
+            .get_or_insert_with(random_installation_name);
         self.entry.save(|| installation.clone()).await;
-        self.lost.send_replace(installation.lost_state());
+        self.lost_state.send_replace(installation.lost_state());
         Ok(())
     }
 
@@ -191,11 +204,12 @@ impl StateCopies {
         set_options: impl Future<Output = Result<(), E>>,
     ) -> Result<(), E> {
         let mut installation = self.installation.lock().await;
-        self.validate_waiting()?;
+        self.validate_awaiting_decision()?;
         let is_newest = self.is_newest(&copy.id).await?;
         *installation = Installation::default();
-        self.lost
-            .send_replace(LostState::Undecided(Some(NotAdopted::StateCopyFound)));
+        self.lost_state.send_replace(StateRecovery::Undecided(Some(
+            AdoptionRefusal::StateCopyFound,
+        )));
         let has_restored_cas = !copy.state.cas.is_empty() && self.certificates.are_own();
         if has_restored_cas {
             self.restore_cas(copy).await?;
@@ -207,14 +221,14 @@ impl StateCopies {
         let name = if copy.state.masters == self.masters && is_newest {
             copy.id.installation.clone()
         } else {
-            random_name()
+            random_installation_name()
         };
         *installation = Installation {
             name: Some(name),
             has_restored_cas,
         };
         self.entry.save(|| installation.clone()).await;
-        self.lost.send_replace(installation.lost_state());
+        self.lost_state.send_replace(installation.lost_state());
         Ok(())
     }
 
@@ -236,7 +250,7 @@ impl StateCopies {
                 .ok()?;
             self.published
                 .clone()
-                .wait_for(|published| published.state.authority() == ca_generations)
+                .wait_for(|published| published.state.ca_state() == ca_generations)
                 .await
                 .ok()
                 .map(drop)

@@ -18,13 +18,13 @@ use crate::state::commands::{
 
 /// How many results of prefix restores are kept, in case a restore ends before its operation has
 /// reached the event loop. That takes only milliseconds, in which only a few restores can end.
-const MAX_PREFIX_RESULTS: usize = 8;
+const MAX_PREFIX_RESTORE_RESULTS: usize = 8;
 
 /// The response to a command, which is sent only after the command has been persisted.
 pub(super) struct PendingResponse {
-    by: Actor,
+    actor: Actor,
     request: String,
-    about: Option<SlotName>,
+    pod: Option<SlotName>,
     /// Whether the event log attributes later events to this command, if the command is accepted.
     has_consequences: bool,
     outcome: Taken,
@@ -79,7 +79,9 @@ impl EventLoop {
             return false;
         }
         if let Err(error) = self.store.confirm(self.version) {
-            let _ = reply.send(Err(CommandRefusal::NoStore(error.to_string())));
+            let _ = reply.send(Err(CommandRefusal::StateStoreUnavailable(
+                error.to_string(),
+            )));
             return true;
         }
         let pod = command.pod();
@@ -104,9 +106,9 @@ impl EventLoop {
         self.answers.push(PendingResponse {
             outcome,
             operation,
-            by,
+            actor: by,
             request,
-            about: pod,
+            pod,
             has_consequences,
             reply,
         });
@@ -145,7 +147,7 @@ impl EventLoop {
         if let Some(begun_at_ms) = begun_at_ms {
             self.prefix_results.insert(begun_at_ms, result);
         }
-        if self.prefix_results.len() > MAX_PREFIX_RESULTS {
+        if self.prefix_results.len() > MAX_PREFIX_RESTORE_RESULTS {
             self.prefix_results.pop_first();
         }
     }
@@ -158,9 +160,9 @@ impl EventLoop {
         }
         for response in std::mem::take(&mut self.answers) {
             let PendingResponse {
-                by,
+                actor: by,
                 request,
-                about: pod,
+                pod: pod,
                 has_consequences,
                 outcome,
                 operation,
@@ -213,7 +215,7 @@ impl EventLoop {
         {
             let why = "only the scheduler's own CAs can be rotated. See \
                        etcd.tls_ca";
-            return Err(CommandRefusal::NoAuthorities(why.to_owned()));
+            return Err(CommandRefusal::CertificatesUnavailable(why.to_owned()));
         }
         command.validate(&self.model, actor.to_string())
     }
@@ -247,12 +249,12 @@ impl EventLoop {
                 plan_commands::next_authorities(&self.model, &command)
             }
             _ if tls.has_certificates() && !certificates.are_open() => {
-                Some(self.model.state.authority().clone())
+                Some(self.model.state.ca_state().clone())
             }
             _ => None,
         };
         let opened = cas_to_open
             .map_or(Ok(()), |ca_generations| certificates.open(&ca_generations));
-        opened.map_err(|error| CommandRefusal::NoAuthorities(error.to_string()))
+        opened.map_err(|error| CommandRefusal::CertificatesUnavailable(error.to_string()))
     }
 }

@@ -32,7 +32,7 @@ const SCHEDULE_READS_UNTIL_HIDDEN: u32 = 2;
 #[derive(Default)]
 pub(super) struct InverseOffers {
     pub(super) unanswered: Vec<v1::InverseOffer>,
-    unlisted: BTreeMap<AgentId, UnlistedWindow>,
+    unlisted_windows: BTreeMap<AgentId, UnlistedWindow>,
 }
 
 /// A maintenance window that an inverse offer names, but that the schedule does not show.
@@ -44,7 +44,7 @@ struct UnlistedWindow {
 
 impl InverseOffers {
     pub(super) fn record_schedule_read(&mut self) {
-        for window in self.unlisted.values_mut() {
+        for window in self.unlisted_windows.values_mut() {
             window.schedules_read = window.schedules_read.saturating_add(1);
         }
     }
@@ -52,7 +52,7 @@ impl InverseOffers {
     pub(super) fn take_answers(&mut self, model: &Model, now: Timestamp) -> Vec<Call> {
         let mut calls = Vec::new();
         for offer in std::mem::take(&mut self.unanswered) {
-            match self.is_accepted(&offer, model, now) {
+            match self.should_accept(&offer, model, now) {
                 Some(true) => calls
                     .push(Call::accept_inverse_offers(vec![offer.id], REFUSE_SECONDS)),
                 Some(false) => calls
@@ -60,8 +60,8 @@ impl InverseOffers {
                 None => self.unanswered.push(offer),
             }
         }
-        self.unlisted.retain(|agent, window| {
-            !has_window(model, agent)
+        self.unlisted_windows.retain(|agent, window| {
+            !has_maintenance_window(model, agent)
                 && now.since(window.offered_at) < UNLISTED_WINDOW_TTL
         });
         calls
@@ -69,7 +69,7 @@ impl InverseOffers {
 
     /// Returns whether to accept the inverse offer, or `None` if the answer has to wait until the
     /// maintenance schedule has been read again.
-    fn is_accepted(
+    fn should_accept(
         &mut self,
         offer: &v1::InverseOffer,
         model: &Model,
@@ -80,10 +80,10 @@ impl InverseOffers {
             // The maintenance window is over, so no member will move because of it.
             return Some(false);
         }
-        if has_window(model, &agent) {
+        if has_maintenance_window(model, &agent) {
             return Some(leaves_in_time(model, &agent));
         }
-        let window = self.unlisted.entry(agent).or_default();
+        let window = self.unlisted_windows.entry(agent).or_default();
         window.offered_at = now;
         let is_hidden = window.schedules_read >= SCHEDULE_READS_UNTIL_HIDDEN;
         if is_hidden {
@@ -95,12 +95,12 @@ impl InverseOffers {
     /// Whether Mesos sends inverse offers for a maintenance window that the schedule does not show
     /// to this scheduler.
     pub(super) fn is_schedule_hidden(&self) -> bool {
-        let mut windows = self.unlisted.values();
+        let mut windows = self.unlisted_windows.values();
         windows.any(|window| window.schedules_read >= SCHEDULE_READS_UNTIL_HIDDEN)
     }
 }
 
-fn has_window(model: &Model, agent: &AgentId) -> bool {
+fn has_maintenance_window(model: &Model, agent: &AgentId) -> bool {
     let facts = model
         .observed
         .agents

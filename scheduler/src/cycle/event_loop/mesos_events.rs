@@ -15,7 +15,7 @@ use tracing::{debug, info, warn};
 use super::{EventLoop, LoopError};
 use crate::adapters::artifacts::reuse::LaunchKind;
 use crate::adapters::mesos::executor_messages::{self, Told};
-use crate::adapters::mesos::fetch_errors::FETCH_FAILED;
+use crate::adapters::mesos::fetch_errors::FETCH_FAILED_MESSAGE;
 use crate::adapters::mesos::translate::tasks::launch_error;
 use crate::adapters::mesos::translate::{agents, offers, operations, statuses};
 use crate::controllers::certificates::{Certificates, NoCertificates};
@@ -37,7 +37,7 @@ impl EventLoop {
             } => {
                 info!(%master, %framework_id, epoch = epoch.0, "subscribed");
                 let reserver = &mut self.wiring.frame.reserver;
-                let reserving_framework = self.model.state.reserved_as();
+                let reserving_framework = self.model.state.reservation_framework_id();
                 let reserving_framework =
                     reserving_framework.map_or(&framework_id, |it| &it.0);
                 reserver.reserved_as.clone_from(reserving_framework);
@@ -332,7 +332,7 @@ impl EventLoop {
             }
             let pod = slot.map(|(pod, _)| pod);
             // Mesos has no reason code for a failed download, so the message text is checked.
-            if status.message().contains(FETCH_FAILED) {
+            if status.message().contains(FETCH_FAILED_MESSAGE) {
                 let errors = self.wiring.fetch_errors.borrow();
                 let fetch_error = pod.and_then(|pod| errors.get(&pod));
                 match fetch_error {

@@ -72,10 +72,9 @@ impl EventLoop {
             // After a cancelled replacement, the pod's waiting reason is about the member that
             // leaves, so it is not shown.
             Some(_) if is_cancel => None,
-            Some(pod) => {
-                first_reason(&self.model, event, pod).map(|reason| reason.to_string())
-            }
-            None if starts_plan => self.first_new_reason(event),
+            Some(pod) => first_waiting_reason(&self.model, event, pod)
+                .map(|reason| reason.to_string()),
+            None if starts_plan => self.first_new_waiting_reason(event),
             None => None,
         };
         let first_wait = first_wait.map(|reason| format!("What comes first: {reason}."));
@@ -89,9 +88,9 @@ impl EventLoop {
 
     /// Returns the first new waiting reason of the plan that `event` would start. Skips pods that
     /// only wait for other pods or earlier steps, as most pods do.
-    fn first_new_reason(&self, event: Event) -> Option<String> {
+    fn first_new_waiting_reason(&self, event: Event) -> Option<String> {
         let published = self.wiring.published.borrow().clone();
-        let mut reasons = reasons_after(&self.model, event).into_iter();
+        let mut reasons = waiting_reasons_after(&self.model, event).into_iter();
         let (pod, reason) = reasons.find(|(pod, reason)| {
             !matches!(
                 reason,
@@ -103,11 +102,18 @@ impl EventLoop {
 }
 
 /// Returns what `pod` would wait for in the planner pass that follows `event`.
-fn first_reason(model: &Model, event: Event, pod: SlotName) -> Option<WaitingReason> {
-    reasons_after(model, event).remove(&pod)
+fn first_waiting_reason(
+    model: &Model,
+    event: Event,
+    pod: SlotName,
+) -> Option<WaitingReason> {
+    waiting_reasons_after(model, event).remove(&pod)
 }
 
-fn reasons_after(model: &Model, event: Event) -> BTreeMap<SlotName, WaitingReason> {
+fn waiting_reasons_after(
+    model: &Model,
+    event: Event,
+) -> BTreeMap<SlotName, WaitingReason> {
     let pass_context = turn_at(clock::monotonic().max(model.clock));
     let mut model = model.clone();
     model.apply(event, pass_context.now);
@@ -130,7 +136,7 @@ mod tests {
         let pod = SlotName::of(1);
         let first_reason_code = |model: &Model| {
             let reason =
-                first_reason(model, Command::RestartPod { pod }.by("alice"), pod);
+                first_waiting_reason(model, Command::RestartPod { pod }.by("alice"), pod);
             reason.map(|reason| reason.code())
         };
         assert_eq!(first_reason_code(&model), Some("stopping"));

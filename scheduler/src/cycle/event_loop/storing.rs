@@ -55,8 +55,8 @@ impl EventLoop {
             .iter()
             .for_each(|point| failpoint::hit(Stage::AfterStore, point));
         self.delete_unused_binaries(state);
-        if state.authority() != self.stored.authority() {
-            self.open_cas(state.authority());
+        if state.ca_state() != self.stored.ca_state() {
+            self.open_cas(state.ca_state());
         }
         self.stored = state.clone();
         self.wiring.metrics.note_store_write();
@@ -75,7 +75,7 @@ impl EventLoop {
                 Ok(Ok(saved)) => return saved,
                 Ok(Err(panic)) => std::panic::resume_unwind(panic.into_panic()),
                 Err(_) => {
-                    self.skip_wait_for_store();
+                    self.exclude_store_wait_from_pause();
                     self.publish_slow_store(started.elapsed().as_secs());
                 }
             }
@@ -85,7 +85,7 @@ impl EventLoop {
     /// Keeps the time spent waiting for the state store from being mistaken for a pause of the
     /// process, because probes continue during that wait. A real pause is left to be detected at
     /// the next clock reading, because the model must not change in the middle of a planner pass.
-    fn skip_wait_for_store(&mut self) {
+    fn exclude_store_wait_from_pause(&mut self) {
         let now = clock::monotonic_time();
         if now.since(self.awake_at) <= super::PAUSED_AFTER {
             self.awake_at = now;
@@ -191,7 +191,7 @@ impl EventLoop {
         if are_all_needed {
             return;
         }
-        needed.extend(self.model.target.all_programs().cloned());
+        needed.extend(self.model.target.all_binaries().cloned());
         let artifacts = Arc::clone(&self.wiring.files.artifacts);
         tokio::task::spawn_blocking(move || artifacts.forget_all_but(needed.iter()));
     }

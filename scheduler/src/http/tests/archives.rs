@@ -26,7 +26,7 @@ fn database() -> Vec<u8> {
         .collect()
 }
 
-async fn with_backup() -> (Service, Manifest) {
+async fn service_with_backup() -> (Service, Manifest) {
     let service = healthy();
     let backups = &service.state.backups;
     let database = database();
@@ -71,7 +71,7 @@ async fn download(
 
 #[tokio::test]
 async fn every_format_has_a_length_over_http_1_0() {
-    let (service, backup) = with_backup().await;
+    let (service, backup) = service_with_backup().await;
     for format in ["tar.gz", "db", "db.zst"] {
         let path = format!("/v1/backups/{}/archive?format={format}", backup.id);
         let full_download = download(&service, &path, &[]).await;
@@ -90,7 +90,7 @@ async fn every_format_has_a_length_over_http_1_0() {
 
 #[tokio::test]
 async fn a_download_is_resumed_only_with_the_same_archive() {
-    let (service, backup) = with_backup().await;
+    let (service, backup) = service_with_backup().await;
     let by_id = format!("/v1/backups/{}/archive", backup.id);
     let latest = "/v1/backups/latest/archive";
     let full_download = download(&service, &by_id, &[]).await;
@@ -119,7 +119,7 @@ async fn a_download_is_resumed_only_with_the_same_archive() {
 
 #[tokio::test]
 async fn a_range_must_begin_within_the_archive() {
-    let (service, backup) = with_backup().await;
+    let (service, backup) = service_with_backup().await;
     let path = format!("/v1/backups/{}/archive", backup.id);
     let length = backup.archive_bytes;
     let last = length - 1;

@@ -55,7 +55,7 @@ async fn clients_get_certificates_and_operators_see_when_members_expire() {
     service
         .state
         .certificates
-        .open(model.state.authority())
+        .open(model.state.ca_state())
         .unwrap();
     assert_eq!(issue(READ).await.status, 403);
     let issued: ClientCertificate =

@@ -62,7 +62,7 @@ impl Changing {
             .unwrap();
         model.target_id = wanted.id();
         model.target = wanted.target;
-        state.started = Arc::new(StartOptions {
+        state.start_options = Arc::new(StartOptions {
             options: samples::options(),
             given: GivenOptions::default(),
             marathon: Marathon::new(|name| {
@@ -207,7 +207,7 @@ fn judge(model: &mut Model, command: Command) -> Result<(), CommandRefusal> {
         panic!("not asked for here: {command}");
     };
     if from.is_some_and(|from| from != model.target_id) {
-        return Err(CommandRefusal::OtherTarget(model.target_id.clone()));
+        return Err(CommandRefusal::TargetChanged(model.target_id.clone()));
     }
     model.apply(
         Command::ChangeTarget {

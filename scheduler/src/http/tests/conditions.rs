@@ -20,7 +20,7 @@ fn status_with_every_code(model: &Model, facts: &SchedulerFacts) -> StatusReport
         Condition::new(*code, SlotName::of(pod), format!("cause of {code}."))
     }));
     StatusReport {
-        verdict: Verdict::of(&conditions),
+        verdict: Verdict::from_conditions(&conditions),
         conditions,
         ..etcd_planner::status::status(model, facts)
     }
@@ -99,7 +99,7 @@ async fn health_and_events_have_the_faults_that_the_planner_does_not_know() {
     assert_ne!(health.json()["value"], 200);
     assert!(health.body.contains("event loop hangs"), "{}", health.body);
 
-    crate::api::fault_events::announce_once(&service.state, &mut Faults::default());
+    crate::api::fault_events::log_fault_changes(&service.state, &mut Faults::default());
     let began = What::FaultBegan {
         code: Code::SchedulerStalled.to_string(),
         severity: Severity::Serious,

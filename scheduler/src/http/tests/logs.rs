@@ -17,7 +17,7 @@ type Files = Arc<Mutex<BTreeMap<String, String>>>;
 
 /// Starts a fake agent whose `/files/read` endpoint behaves as in Mesos 1.11, and returns its
 /// address.
-async fn agent(files: Files) -> String {
+async fn start_fake_agent(files: Files) -> String {
     let read = async move |Query(query): Query<BTreeMap<String, String>>|
                 -> Result<Json<Value>, StatusCode> {
         let path =
@@ -67,12 +67,12 @@ fn with_agents(mut model: Model, address: &str) -> Model {
 }
 
 /// Returns a service whose fake agent serves these files, and a handle for changing the files.
-async fn with_files(files: &[(&str, &str)]) -> (Service, Files) {
+async fn service_with_files(files: &[(&str, &str)]) -> (Service, Files) {
     let files = files
         .iter()
         .map(|(name, text)| (text_of(name), text_of(text)));
     let files: Files = Arc::new(Mutex::new(files.collect()));
-    let address = agent(Arc::clone(&files)).await;
+    let address = start_fake_agent(Arc::clone(&files)).await;
     let service = Service::of(&with_agents(samples::healthy_model(), &address));
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let masters = "127.0.0.1:1".parse().unwrap();
@@ -102,15 +102,16 @@ async fn whole_log(service: &Service, query: &str) -> Vec<String> {
     lines
 }
 
-const LOG: &str = "etcd__etcd__1/stderr";
-const OLD_LOG: &str = "etcd__etcd__1/stderr.1";
+const CURRENT_LOG: &str = "etcd__etcd__1/stderr";
+const ROTATED_LOG: &str = "etcd__etcd__1/stderr.1";
 
 #[tokio::test]
 async fn the_last_lines_also_from_the_file_before() {
     // The rotated log is larger than one read from the agent.
     let old: String = (0..20_000).map(|line| format!("{line}\n")).collect();
     let new = "2026-12-20T15:29:47.1Z  INFO starting etcd\na\nb\n";
-    let (service, files) = with_files(&[(OLD_LOG, &old), (LOG, new)]).await;
+    let (service, files) =
+        service_with_files(&[(ROTATED_LOG, &old), (CURRENT_LOG, new)]).await;
     assert_eq!(whole_log(&service, "lines=1").await, ["b"]);
     let expected = ["19998", "19999", "a", "b"];
     assert_eq!(whole_log(&service, "lines=4").await, expected);
@@ -132,19 +133,22 @@ async fn the_last_lines_also_from_the_file_before() {
             .unwrap()
             .insert(name.to_owned(), text.to_owned());
     };
-    write(LOG, &format!("{new}c\nhal"));
+    write(CURRENT_LOG, &format!("{new}c\nhal"));
     let part = log(&service, &format!("after={end}")).await;
     assert_eq!((part.lines, part.more), (vec!["c".to_owned()], false));
-    write(OLD_LOG, &format!("{new}c\nhalf\n"));
-    write(LOG, "d\n");
+    write(ROTATED_LOG, &format!("{new}c\nhalf\n"));
+    write(CURRENT_LOG, "d\n");
     let after = format!("after={}", part.next);
     assert_eq!(whole_log(&service, &after).await, ["half", "d"]);
 }
 
 #[tokio::test]
 async fn a_log_goes_on_after_a_restart() {
-    let files = [(LOG, "a\nlast words"), ("etcd__etcd__9/stderr", "new\n")];
-    let (mut service, _) = with_files(&files).await;
+    let files = [
+        (CURRENT_LOG, "a\nlast words"),
+        ("etcd__etcd__9/stderr", "new\n"),
+    ];
+    let (mut service, _) = service_with_files(&files).await;
     let before = log(&service, "").await;
     assert_eq!((before.lines, before.more), (vec!["a".to_owned()], false));
 
@@ -194,7 +198,7 @@ async fn why_there_is_no_log() {
             answer.body
         );
     }
-    let (mut service, _) = with_files(&[(LOG, "refused")]).await;
+    let (mut service, _) = service_with_files(&[(CURRENT_LOG, "refused")]).await;
     check(&service, "etcd-7/logs", 404, "Pod etcd-7 not found").await;
     check(&service, "etcd-0/logs", 404, "Mesos deletes logs").await;
     check(&service, "etcd-1/logs", 503, "access_sandboxes").await;
@@ -230,7 +234,7 @@ async fn why_there_is_no_log() {
 #[tokio::test]
 async fn the_page_shows_the_last_lines_as_text() {
     let lines = "first\n<script>alert(1)</script>\n";
-    let (mut service, _) = with_files(&[(LOG, lines)]).await;
+    let (mut service, _) = service_with_files(&[(CURRENT_LOG, lines)]).await;
     // If the API requires no token, everyone may view the web UI.
     service.state.access = Arc::new(Access::Open);
     let page = service.ask("GET", "/page/pod?name=etcd-1", None).await.body;

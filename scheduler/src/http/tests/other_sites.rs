@@ -6,7 +6,7 @@ use super::*;
 const HOST: &str = "dcos.corp.example";
 /// The paths and form bodies of requests that change something, as an HTML form or a script would
 /// send them.
-const CHANGES: [(&str, &str); 3] = [
+const MUTATING_REQUESTS: [(&str, &str); 3] = [
     ("/v1/uninstall?service=etcd", ""),
     ("/v1/pod/etcd-0/restart", ""),
     ("/page/do", "do=restart&on=etcd-0&sure=yes"),
@@ -65,7 +65,7 @@ async fn they_are_refused() {
         ],
     ] {
         let headers = [&[("host", HOST)], headers].concat();
-        for change in CHANGES {
+        for change in MUTATING_REQUESTS {
             let answer = send(&service, change, &headers).await;
             let why = "Another web page sent this request, so nothing was done.";
             assert_eq!(answer.status, 403, "{change:?} {headers:?}");
@@ -94,7 +94,7 @@ async fn others_are_not() {
         ],
         &[("host", HOST)],
     ] {
-        for change in &CHANGES[..2] {
+        for change in &MUTATING_REQUESTS[..2] {
             let answer = send(&service, *change, headers).await;
             // 503 shows that the request has passed the check, and has failed only because the
             // command channel is closed.

@@ -14,7 +14,7 @@ use crate::telemetry::events::NewEvent;
 
 mod parts;
 
-const HTML: &str = "<script>alert('x')</script>";
+const SCRIPT_INJECTION: &str = "<script>alert('x')</script>";
 
 /// A simulated browser. If it has a token, it signs in and sends the session cookie with each
 /// request.
@@ -79,12 +79,12 @@ impl Browser<'_> {
     }
 }
 
-fn reader(service: &Service) -> Browser<'_> {
+fn read_only_browser(service: &Service) -> Browser<'_> {
     let token = Some("read-read-read-read");
     Browser { service, token }
 }
 
-fn stranger(service: &Service) -> Browser<'_> {
+fn anonymous_browser(service: &Service) -> Browser<'_> {
     let token = None;
     Browser { service, token }
 }
@@ -92,7 +92,7 @@ fn stranger(service: &Service) -> Browser<'_> {
 #[tokio::test]
 async fn the_first_sentence_and_what_is_waited_for() {
     let service = healthy();
-    let answer = reader(&service).get("/page/").await;
+    let answer = read_only_browser(&service).get("/page/").await;
     assert_eq!(answer.status, 200);
     for part in [
         "3 of 3 voters healthy; tolerates 1 failure; no backup yet",
@@ -103,13 +103,21 @@ async fn the_first_sentence_and_what_is_waited_for() {
         assert!(answer.body.contains(part), "{part}: {}", answer.body);
     }
     let service = deploying();
-    let answer = reader(&service).get("/page/").await;
+    let answer = read_only_browser(&service).get("/page/").await;
     let why = "no offer is suitable: hostname UNIQUE (2 agents refused)";
     assert!(answer.body.contains(why), "{}", answer.body);
-    let answer = reader(&service).get("/page/pod?name=etcd-2").await;
+    let answer = read_only_browser(&service)
+        .get("/page/pod?name=etcd-2")
+        .await;
     assert!(answer.body.contains(why), "{}", answer.body);
-    assert_eq!(reader(&service).get("/page/pod?name=x").await.status, 404);
-    let answer = stranger(&service).get("/").await;
+    assert_eq!(
+        read_only_browser(&service)
+            .get("/page/pod?name=x")
+            .await
+            .status,
+        404
+    );
+    let answer = anonymous_browser(&service).get("/").await;
     assert_eq!(answer.header(header::LOCATION), "page/");
 }
 
@@ -118,7 +126,7 @@ async fn the_first_sentence_and_what_is_waited_for() {
 #[tokio::test]
 async fn the_browser_is_told_to_run_nothing_else() {
     let service = healthy();
-    let answer = reader(&service).get("/page/").await;
+    let answer = read_only_browser(&service).get("/page/").await;
     let policy = answer.header(header::CONTENT_SECURITY_POLICY);
     assert!(policy.starts_with("default-src 'none'"), "{policy}");
     assert!(!policy.contains("unsafe"), "{policy}");
@@ -127,13 +135,17 @@ async fn the_browser_is_told_to_run_nothing_else() {
     }
     let tag = answer.header(header::ETAG);
     let if_none_match = [("if-none-match", tag)];
-    let again = reader(&service)
+    let again = read_only_browser(&service)
         .send("GET", "/page/", &if_none_match, "")
         .await;
     assert_eq!((again.status, again.body.as_str()), (304, ""));
     for file in ["style.css", "script.js", "icon.svg"] {
         let path = format!("/page/files/{file}");
-        assert_eq!(stranger(&service).get(&path).await.status, 200, "{file}");
+        assert_eq!(
+            anonymous_browser(&service).get(&path).await.status,
+            200,
+            "{file}"
+        );
     }
 }
 
@@ -141,31 +153,31 @@ async fn the_browser_is_told_to_run_nothing_else() {
 async fn names_and_reasons_are_text() {
     let mut model = samples::healthy_model();
     let pod = model.state.edit_slots().get_mut(SlotName::of(1)).unwrap();
-    pod.edit_placement().hostname.0 = HTML.to_owned();
-    let why = Cause::Silent(HTML.to_owned());
+    pod.edit_placement().hostname.0 = SCRIPT_INJECTION.to_owned();
+    let why = Cause::Silent(SCRIPT_INJECTION.to_owned());
     let waiting = BTreeMap::from([(SlotName::of(1), WaitingReason::NotHealthy { why })]);
     let published = samples::published_with(&model, waiting, None);
     let service = Service::showing(published);
     let event = NewEvent::of_service(What::OperatorRequest {
-        request: HTML.to_owned(),
+        request: SCRIPT_INJECTION.to_owned(),
         taken: true,
     });
-    let event = event.because(Some(HTML));
+    let event = event.because(Some(SCRIPT_INJECTION));
     service.state.events.add(vec![event], samples::NOW);
     for path in ["/page/", "/page/pod?name=etcd-1"] {
-        let body = reader(&service).get(path).await.body;
+        let body = read_only_browser(&service).get(path).await.body;
         assert!(!body.contains("<script>"), "{body}");
         assert!(body.contains("&lt;script&gt;alert("), "{body}");
     }
     let missing = "/page/pod?name=%3Cscript%3E";
-    let body = reader(&service).get(missing).await.body;
+    let body = read_only_browser(&service).get(missing).await.body;
     assert!(body.contains("Pod &lt;script&gt; not found"), "{body}");
 }
 
 #[tokio::test]
 async fn signing_in() {
     let service = healthy();
-    let answer = stranger(&service).get("/page/").await;
+    let answer = anonymous_browser(&service).get("/page/").await;
     assert_eq!(answer.status, 401);
     assert!(
         answer.body.contains("action=\"sign-in\""),
@@ -174,23 +186,28 @@ async fn signing_in() {
     );
     assert!(!answer.body.contains("role=\"alert\""), "{}", answer.body);
     let wrong = "token=wrong-wrong-wrong";
-    let answer = stranger(&service).post("/page/sign-in", wrong).await;
+    let answer = anonymous_browser(&service)
+        .post("/page/sign-in", wrong)
+        .await;
     assert_eq!(answer.status, 401);
     let why = "The scheduler does not know this token.";
     assert!(answer.body.contains(why), "{}", answer.body);
     let sets_cookie = |answer: &Answer| answer.headers.contains_key(header::SET_COOKIE);
     assert!(!sets_cookie(&answer));
-    let answer = reader(&service).post("/page/sign-out", "").await;
+    let answer = read_only_browser(&service).post("/page/sign-out", "").await;
     let cookie = answer.header(header::SET_COOKIE);
     assert!(
         cookie.starts_with("etcd-token8080=; Max-Age=0;"),
         "{cookie}"
     );
     // The session cookie is valid only for the web UI, not for the API.
-    assert_eq!(reader(&service).get("/v1/status").await.status, 401);
+    assert_eq!(
+        read_only_browser(&service).get("/v1/status").await.status,
+        401
+    );
     let secure = [("origin", "https://10.0.0.5:8080")];
     let form = "token=read-read-read-read";
-    let anonymous = stranger(&service);
+    let anonymous = anonymous_browser(&service);
     let answer = anonymous.send("POST", "/page/sign-in", &secure, form).await;
     assert!(answer.header(header::SET_COOKIE).ends_with("; Secure"));
 }
@@ -214,7 +231,7 @@ async fn other_sites_send_nothing() {
             403,
         ),
     ] {
-        let anonymous = stranger(&service);
+        let anonymous = anonymous_browser(&service);
         let answer = anonymous.send("POST", "/page/sign-in", headers, form).await;
         assert_eq!(answer.status, expected, "{headers:?}");
     }
@@ -222,7 +239,9 @@ async fn other_sites_send_nothing() {
     // logged-in user's token.
     let foreign = [("authorization", WRITE), ("sec-fetch-site", "cross-site")];
     let restart = "/v1/pod/etcd-0/restart";
-    let answer = stranger(&service).send("POST", restart, &foreign, "").await;
+    let answer = anonymous_browser(&service)
+        .send("POST", restart, &foreign, "")
+        .await;
     let why = "Another web page sent this request, so nothing was done.";
     assert_eq!(
         (answer.status, &*answer.json()["message"].to_string()),
@@ -236,11 +255,11 @@ async fn other_sites_send_nothing() {
 async fn an_open_scheduler_is_only_shown() {
     let mut service = healthy();
     service.state.access = Arc::new(Access::Open);
-    let answer = stranger(&service).get("/page/").await;
+    let answer = anonymous_browser(&service).get("/page/").await;
     assert_eq!(answer.status, 200);
     assert!(!answer.body.contains("action=\"ask\""), "{}", answer.body);
     let restart = "do=restart&on=etcd-1";
-    let answer = stranger(&service).post("/page/do", restart).await;
+    let answer = anonymous_browser(&service).post("/page/do", restart).await;
     assert_eq!(answer.status, 403);
     assert!(answer.body.contains("Set scheduler.token_file"));
 }
@@ -266,7 +285,7 @@ fn accept_commands(service: &mut Service) -> Arc<std::sync::Mutex<Vec<(String, b
             order
                 .reply
                 .send(Ok(crate::state::commands::Accepted::without_operation(
-                    Some(HTML.to_owned()),
+                    Some(SCRIPT_INJECTION.to_owned()),
                 )))
                 .unwrap();
         }
@@ -429,7 +448,7 @@ async fn back_to_the_previous_options() {
         token,
     };
     store_options_change(&service);
-    let options_page = reader(&service).get("/page/options").await;
+    let options_page = read_only_browser(&service).get("/page/options").await;
     assert!(!options_page.body.contains(BUTTON), "{}", options_page.body);
     let options_page = writer.get("/page/options").await;
     assert!(options_page.body.contains(BUTTON), "{}", options_page.body);
@@ -476,7 +495,7 @@ async fn a_form_that_was_left_open_undoes_no_change_of_somebody_else() {
 async fn readers_see_no_buttons_and_change_nothing() {
     let mut service = healthy();
     let received_commands = accept_commands(&mut service);
-    let reader = reader(&service);
+    let reader = read_only_browser(&service);
     for path in ["/page/", "/page/pod?name=etcd-1", "/page/backups"] {
         let answer = reader.get(path).await;
         assert_eq!(answer.status, 200, "{path}");
@@ -497,13 +516,13 @@ async fn the_overview_shows_each_operation_and_then_its_result() {
     let overview = async |model: &etcd_planner::Model| {
         let service =
             Service::showing(samples::published_with(model, BTreeMap::new(), None));
-        reader(&service).get("/page/").await.body
+        read_only_browser(&service).get("/page/").await.body
     };
     let page = overview(&model).await;
     assert!(page.contains("running</span> take backup 7"), "{page}");
     assert!(!page.contains("Nothing is in progress"), "{page}");
 
-    operations::finish_job(&mut model, id, Err(HTML.to_owned()));
+    operations::finish_job(&mut model, id, Err(SCRIPT_INJECTION.to_owned()));
     let page = overview(&model).await;
     assert!(
         page.contains("failed</span> take backup 7: &lt;script&gt;"),
@@ -514,7 +533,7 @@ async fn the_overview_shows_each_operation_and_then_its_result() {
 #[tokio::test]
 async fn a_sign_in_returns_to_its_page_and_never_to_another_site() {
     let service = healthy();
-    let anonymous = stranger(&service);
+    let anonymous = anonymous_browser(&service);
     let form = anonymous.get("/page/pod?name=etcd-1").await.body;
     assert!(
         form.contains(r#"name="page" value="pod?name=etcd-1""#),
@@ -538,7 +557,7 @@ async fn a_sign_in_returns_to_its_page_and_never_to_another_site() {
         assert_eq!(answer.header(header::LOCATION), location);
     }
     assert!(
-        reader(&service)
+        read_only_browser(&service)
             .get("/page/")
             .await
             .body
@@ -573,7 +592,7 @@ async fn a_backup_that_is_gone_is_refused_on_a_page() {
 
 #[tokio::test]
 async fn the_page_of_a_member_that_has_left_says_so_and_stays_live() {
-    let answer = reader(&healthy())
+    let answer = read_only_browser(&healthy())
         .get("/page/pod?name=etcd-1-leaving")
         .await;
     assert_eq!(answer.status, 404);

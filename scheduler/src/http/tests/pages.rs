@@ -372,7 +372,7 @@ async fn a_slow_disk_is_named_while_it_is_slow() {
     {
         let written = [(
             SlotName::of(1),
-            crate::adapters::members::metrics_page::Total { sum, count },
+            crate::adapters::members::metrics_page::HistogramTotals { sum, count },
         )];
         service.state.history.record_sample(
             &service.state.published(),

@@ -2,7 +2,7 @@
 
 use etcd_planner::changes::pause::PauseRefusal;
 use etcd_planner::changes::replacement::{CancelRefusal, ReplaceRefusal};
-use etcd_planner::model::state::{Initiator, NewPlace, Paused, ReplaceOptions};
+use etcd_planner::model::state::{Initiator, Paused, ReplaceLocation, ReplaceOptions};
 use etcd_planner::waiting::WouldLoseQuorum;
 
 use super::*;
@@ -188,16 +188,21 @@ async fn replacing_a_pod() {
     let mut service = healthy();
     let pod = SlotName::of(1);
     for (query, place, force, dry_run) in [
-        ("replace", NewPlace::Any, false, false),
-        ("replace?force=true", NewPlace::Any, true, false),
-        ("replace?place=in-place", NewPlace::InPlace, false, false),
+        ("replace", ReplaceLocation::Any, false, false),
+        ("replace?force=true", ReplaceLocation::Any, true, false),
+        (
+            "replace?place=in-place",
+            ReplaceLocation::InPlace,
+            false,
+            false,
+        ),
         (
             "replace?place=elsewhere&dry_run=true",
-            NewPlace::Elsewhere,
+            ReplaceLocation::Elsewhere,
             false,
             true,
         ),
-        ("reset", NewPlace::InPlace, false, false),
+        ("reset", ReplaceLocation::InPlace, false, false),
     ] {
         let path = format!("/v1/pod/etcd-1/{query}");
         let said = Ok(Some("It stays where it is.".to_owned()));

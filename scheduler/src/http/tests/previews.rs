@@ -12,7 +12,7 @@ use self::installation::{Installation, Platform};
 /// previous one.
 type Changes = &'static [&'static str];
 
-const IN_PLACE: Changes = &[
+const IN_PLACE_CHANGES: Changes = &[
     "etcd.heartbeat_interval=110",
     "etcd.election_timeout=1200",
     "etcd.snapshot_count=7000",
@@ -35,7 +35,7 @@ const IN_PLACE: Changes = &[
     "etcd.kill_grace_seconds=17",
 ];
 
-const MEMBERSHIP: Changes = &[
+const MEMBERSHIP_CHANGES: Changes = &[
     "node.count=5",
     "node.count=3 service.allow_scale_in=true etcd.heartbeat_interval=110",
     "node.placement_constraint=hostname:MAX_PER:1",
@@ -50,43 +50,49 @@ const MEMBERSHIP: Changes = &[
     "service.virtual_network_domain=example.org",
 ];
 
-const TLS: Changes = &[
+const TLS_CHANGES: Changes = &[
     "etcd.tls_enabled=true",
     "etcd.tls_extra_names=etcd.example.org",
     "etcd.client_cert_auth=true",
     "etcd.tls_enabled=false etcd.client_cert_auth=false etcd.tls_extra_names=",
 ];
 
-const CERTIFICATES: Changes = &["etcd.tls_certificate=/b.crt", "etcd.tls_key=/b.key"];
+const CERTIFICATE_CHANGES: Changes =
+    &["etcd.tls_certificate=/b.crt", "etcd.tls_key=/b.key"];
 
 /// The settings that return to the default etcd, exactly as a refusal message recommends them.
-const DEFAULT_ETCD: &str = "etcd.uri= etcd.sha256= etcd.version=";
+const DEFAULT_ETCD_SETTINGS: &str = "etcd.uri= etcd.sha256= etcd.version=";
 
-const ARCHIVE: &str =
+const ARCHIVE_SETTINGS: &str =
     "etcd.uri=http://127.0.0.1/a/etcd-v3.5.33.tar.gz etcd.sha256=SUM etcd.version=3.5.33";
 
-const BINARIES: Changes = &[
-    DEFAULT_ETCD,
-    ARCHIVE,
+const BINARY_CHANGES: Changes = &[
+    DEFAULT_ETCD_SETTINGS,
+    ARCHIVE_SETTINGS,
     "etcd.uri=http://127.0.0.1/mirror/etcd-v3.5.33.tar.gz",
-    DEFAULT_ETCD,
-    ARCHIVE,
+    DEFAULT_ETCD_SETTINGS,
+    ARCHIVE_SETTINGS,
     "--replace service.update_timeout=700",
 ];
 
 /// An etcd upgrade and a downgrade through `scheduler.etcd_dir`, which is possible only on plain
 /// Mesos.
-const DIRECTORIES: Changes = &["scheduler.etcd_dir=ROOT/3.6.17", "scheduler.etcd_dir="];
+const ETCD_DIR_CHANGES: Changes =
+    &["scheduler.etcd_dir=ROOT/3.6.17", "scheduler.etcd_dir="];
 
-async fn compare(installation: &mut Installation, line: &str) {
+async fn assert_preview_matches_rollout(installation: &mut Installation, line: &str) {
     let preview = installation
         .preview(line)
         .await
         .unwrap_or_else(|refusal| panic!("{line}: {refusal}"));
     let context = format!("{line}, on {:?}: {preview:#?}", installation.platform);
-    let snapshot = installation.world.stored.snapshot().cloned();
+    let snapshot = installation
+        .simulation
+        .stored
+        .pre_upgrade_snapshot()
+        .cloned();
     installation.apply(line).await;
-    let world = &mut installation.world;
+    let world = &mut installation.simulation;
     let observed = world
         .roll_out()
         .unwrap_or_else(|error| panic!("{context}: {error}"));
@@ -101,7 +107,10 @@ async fn compare(installation: &mut Installation, line: &str) {
     );
     let (state, target) = (&world.stored, Some(world.model.target_id.clone()));
     for (wait, has_happened) in [
-        ("a backup", state.snapshot() != snapshot.as_ref()),
+        (
+            "a backup",
+            state.pre_upgrade_snapshot() != snapshot.as_ref(),
+        ),
         (
             "`plan resume update`",
             state.overrides().update_approved == target,
@@ -119,28 +128,28 @@ async fn compare(installation: &mut Installation, line: &str) {
     }
 }
 
-async fn compare_all(platforms: &[Platform], changes: Changes) {
+async fn assert_previews_match_rollouts(platforms: &[Platform], changes: Changes) {
     for platform in platforms {
         let mut installation = Installation::deploy(*platform, "").await;
         for line in changes {
-            compare(&mut installation, line).await;
+            assert_preview_matches_rollout(&mut installation, line).await;
         }
     }
 }
 
 #[tokio::test]
 async fn restarts_in_place() {
-    compare_all(&Platform::ALL, IN_PLACE).await;
+    assert_previews_match_rollouts(&Platform::ALL, IN_PLACE_CHANGES).await;
 }
 
 #[tokio::test]
 async fn scaling_and_replacements() {
-    compare_all(&Platform::ALL, MEMBERSHIP).await;
+    assert_previews_match_rollouts(&Platform::ALL, MEMBERSHIP_CHANGES).await;
 }
 
 #[tokio::test]
 async fn tls() {
-    compare_all(&Platform::ALL, TLS).await;
+    assert_previews_match_rollouts(&Platform::ALL, TLS_CHANGES).await;
 }
 
 #[tokio::test]
@@ -149,16 +158,16 @@ async fn pre_issued_certificates() {
         "etcd.tls_ca_certificate=/ca.crt etcd.tls_certificate=/a.crt etcd.tls_key=/a.key";
     for platform in Platform::ALL {
         let mut installation = Installation::deploy(platform, first).await;
-        for line in CERTIFICATES {
-            compare(&mut installation, line).await;
+        for line in CERTIFICATE_CHANGES {
+            assert_preview_matches_rollout(&mut installation, line).await;
         }
     }
 }
 
 #[tokio::test]
 async fn another_etcd() {
-    compare_all(&Platform::ALL, BINARIES).await;
-    compare_all(&[Platform::Mesos], DIRECTORIES).await;
+    assert_previews_match_rollouts(&Platform::ALL, BINARY_CHANGES).await;
+    assert_previews_match_rollouts(&[Platform::Mesos], ETCD_DIR_CHANGES).await;
 }
 
 #[tokio::test]
@@ -218,15 +227,17 @@ async fn added_members_restart_for_tls_too() {
 async fn the_advice_of_a_refusal_works() {
     for platform in Platform::ALL {
         let mut installation = Installation::deploy(platform, "").await;
-        compare(&mut installation, ARCHIVE).await;
+        assert_preview_matches_rollout(&mut installation, ARCHIVE_SETTINGS).await;
         for line in ["etcd.version=3.5.34", "etcd.uri="] {
             let refusal = installation.preview(line).await.unwrap_err();
             assert!(
-                refusal.replace("--set ", "").contains(DEFAULT_ETCD),
+                refusal
+                    .replace("--set ", "")
+                    .contains(DEFAULT_ETCD_SETTINGS),
                 "{refusal}"
             );
         }
-        let too_new = ARCHIVE
+        let too_new = ARCHIVE_SETTINGS
             .replace("3.5.33", "3.7.4")
             .replace("SUM", &"b".repeat(64));
         assert!(
@@ -236,10 +247,10 @@ async fn the_advice_of_a_refusal_works() {
                 .unwrap_err()
                 .contains("3.6")
         );
-        compare(&mut installation, DEFAULT_ETCD).await;
+        assert_preview_matches_rollout(&mut installation, DEFAULT_ETCD_SETTINGS).await;
         assert_eq!(
             installation
-                .world
+                .simulation
                 .model
                 .target
                 .program
@@ -254,12 +265,12 @@ async fn the_advice_of_a_refusal_works() {
 #[test]
 fn no_option_is_forgotten() {
     let lines = [
-        IN_PLACE,
-        MEMBERSHIP,
-        TLS,
-        CERTIFICATES,
-        BINARIES,
-        DIRECTORIES,
+        IN_PLACE_CHANGES,
+        MEMBERSHIP_CHANGES,
+        TLS_CHANGES,
+        CERTIFICATE_CHANGES,
+        BINARY_CHANGES,
+        ETCD_DIR_CHANGES,
     ]
     .concat()
     .join(" ");

@@ -23,7 +23,7 @@ use crate::controllers::options::etcd_releases::EtcdHistory;
 use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::options::{startup, zookeeper_location};
 use crate::start::masters;
-use crate::start::mesos_login::{MesosLogin, REJECTED, Registration};
+use crate::start::mesos_login::{LOGIN_REJECTED_MESSAGE, MesosLogin, Registration};
 use crate::start::supervisor::Supervisor;
 
 const MASTERS_TIMEOUT: Duration = Duration::from_secs(20);
@@ -32,12 +32,12 @@ const MASTERS_TIMEOUT: Duration = Duration::from_secs(20);
 type Outcome = Result<String, String>;
 
 pub(super) struct CheckResults {
-    pub(super) have_passed: bool,
-    pub(super) installation: Installation,
+    pub(super) all_passed: bool,
+    pub(super) installation: InstallationStatus,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Installation {
+pub(super) enum InstallationStatus {
     New,
     /// ZooKeeper already has the state of this service.
     Existing,
@@ -62,7 +62,7 @@ pub(super) async fn run(
             "ZooKeeper already has the service {}, so new secrets would be of no use. Copy {} from its scheduler, or \
              from where you keep them. For a second service, add --set service.name=NAME",
             options.service.name,
-            files.new_irreplaceable().join(", ")
+            files.new_irreplaceable_paths().join(", ")
         )));
     }
     let zookeeper = state.and_then(|state| match state {
@@ -82,15 +82,15 @@ pub(super) async fn run(
     });
     let mut backups = check_backup_store(options, files).await;
     let mut installation = if is_installed {
-        Installation::Existing
+        InstallationStatus::Existing
     } else {
-        Installation::New
+        InstallationStatus::New
     };
     if registration.is_none() && (backups.is_ok() || files.has_new_backup_key) {
         match earlier_backups::find(options, files).await? {
             EarlierBackups::NothingToRestore => {}
             EarlierBackups::StateCopy => {
-                installation = Installation::Lost;
+                installation = InstallationStatus::Lost;
                 backups = backups.map(|_| {
                     "it has this service's CAs and options, and the key opens them"
                         .to_owned()
@@ -101,21 +101,21 @@ pub(super) async fn run(
         }
     }
     let passed = [
-        report("ZooKeeper", zookeeper),
-        report(
+        print_outcome("ZooKeeper", zookeeper),
+        print_outcome(
             "Mesos",
             check_mesos(options, is_installed, registration).await,
         ),
-        report("backup store", backups),
-        report("etcd", check_binaries(options).await),
+        print_outcome("backup store", backups),
+        print_outcome("etcd", check_binaries(options).await),
     ];
     Ok(CheckResults {
-        have_passed: !passed.contains(&false),
+        all_passed: !passed.contains(&false),
         installation,
     })
 }
 
-fn report(name: &str, outcome: Outcome) -> bool {
+fn print_outcome(name: &str, outcome: Outcome) -> bool {
     match &outcome {
         Ok(found) => print_line(&format!("ok       {name}: {found}")),
         Err(why) => print_line(&format!("FAILED   {name}: {why}")),
@@ -175,7 +175,7 @@ async fn check_mesos(
         return Err(scheduler
             .mesos_credential
             .as_ref()
-            .map_or(missing, |_| REJECTED)
+            .map_or(missing, |_| LOGIN_REJECTED_MESSAGE)
             .to_owned());
     }
     if let Some(registration) = registration {
@@ -217,7 +217,7 @@ fn check_capacity(options: &Options, agents: &[Agent]) -> Outcome {
         Some(format!(
             "{} lacks {}",
             agent.agent_info.hostname,
-            shortage(options, agent)?
+            missing_resources(options, agent)?
         ))
     });
     let shortages: Vec<String> = shortages.collect();
@@ -249,7 +249,7 @@ fn check_capacity(options: &Options, agents: &[Agent]) -> Outcome {
     ))
 }
 
-fn shortage(options: &Options, agent: &Agent) -> Option<String> {
+fn missing_resources(options: &Options, agent: &Agent) -> Option<String> {
     let Options {
         node,
         etcd,
@@ -406,7 +406,7 @@ async fn check_binaries(options: &Options) -> Outcome {
         given: GivenOptions::default(),
         marathon: Default::default(),
     };
-    match startup::validate_first(&start_options, &served_binaries.into()) {
+    match startup::validate_first_start(&start_options, &served_binaries.into()) {
         Ok(_) => Ok(
             version.map_or("its version is unknown".to_owned(), |version| {
                 format!("version {version}")

@@ -68,7 +68,7 @@ pub(super) async fn find(
     }
     let keys = certificates::provided_keys(options).await;
     Ok(
-        match state_copies::newest_readable(&store, &keys, None).await {
+        match state_copies::newest_readable_copies(&store, &keys, None).await {
             Ok((copies, _)) if copies.iter().any(|copy| !copy.state.is_uninstalled) => {
                 EarlierBackups::StateCopy
             }

@@ -18,7 +18,7 @@ use crate::controllers::secrets;
 use etcd_backup_service::read_credentials;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum FileKind {
     Public,
     /// A secret that the scheduler reads, and that can be replaced with a new one.
     Secret,
@@ -28,7 +28,7 @@ enum Kind {
     CaKey,
 }
 
-enum Content {
+enum FileContent {
     Existing,
     New(String),
     /// Text that overwrites an existing file.
@@ -37,7 +37,7 @@ enum Content {
 
 pub(super) struct Files {
     directory: PathBuf,
-    all: Vec<(PathBuf, Kind, Content)>,
+    entries: Vec<(PathBuf, FileKind, FileContent)>,
     /// The settings that the file `backup.credentials` contains, or will contain once it is
     /// written.
     pub(super) store_settings: Vec<(String, String)>,
@@ -54,16 +54,20 @@ impl Files {
         let scheduler = &options.scheduler;
         let mut files = Files {
             directory: directory.to_owned(),
-            all: Vec::new(),
+            entries: Vec::new(),
             store_settings: Vec::new(),
             has_new_backup_key: false,
         };
         for (path, kind, prefix) in [
-            (scheduler.token_file.as_deref(), Kind::Secret, "write:"),
-            (scheduler.ca_key_file.as_deref(), Kind::Irreplaceable, ""),
+            (scheduler.token_file.as_deref(), FileKind::Secret, "write:"),
+            (
+                scheduler.ca_key_file.as_deref(),
+                FileKind::Irreplaceable,
+                "",
+            ),
             (
                 scheduler.zookeeper_credentials_file(),
-                Kind::Irreplaceable,
+                FileKind::Irreplaceable,
                 "etcd:",
             ),
         ] {
@@ -94,13 +98,13 @@ impl Files {
                     .metadata()
                     .is_ok_and(|file| file.mode() & 0o777 == 0o640)
         });
-        for path in secrets::files(options)
+        for path in secrets::credential_files(options)
             .into_values()
             .chain(other_secrets)
             .filter(|path| path.is_file())
         {
             if files
-                .all
+                .entries
                 .iter()
                 .all(|(listed_path, ..)| *listed_path != path)
             {
@@ -115,9 +119,9 @@ impl Files {
                 files.add(
                     &path,
                     if is_public {
-                        Kind::Public
+                        FileKind::Public
                     } else {
-                        Kind::Secret
+                        FileKind::Secret
                     },
                     String::new(),
                 );
@@ -129,29 +133,29 @@ impl Files {
     /// Adds the options file, with `text` if it has to be written. The file counts as a secret,
     /// because its URLs may contain passwords.
     pub(super) fn add_options(&mut self, path: &Path, text: Option<String>) {
-        self.all.retain(|(listed_path, ..)| listed_path != path);
-        self.all.push((
+        self.entries.retain(|(listed_path, ..)| listed_path != path);
+        self.entries.push((
             path.to_owned(),
-            Kind::Secret,
-            text.map_or(Content::Existing, Content::Replacement),
+            FileKind::Secret,
+            text.map_or(FileContent::Existing, FileContent::Replacement),
         ));
     }
 
-    fn add(&mut self, path: &Path, kind: Kind, text: String) {
+    fn add(&mut self, path: &Path, kind: FileKind, text: String) {
         let content = if path.exists() {
-            Content::Existing
+            FileContent::Existing
         } else {
-            Content::New(text)
+            FileContent::New(text)
         };
-        self.all.push((path.to_owned(), kind, content));
+        self.entries.push((path.to_owned(), kind, content));
     }
 
-    pub(super) fn replace(&mut self, path: PathBuf, text: String) {
+    pub(super) fn add_replacement(&mut self, path: PathBuf, text: String) {
         if fs::read_to_string(&path).is_ok_and(|current| current == text) {
-            return self.add(&path, Kind::Public, text);
+            return self.add(&path, FileKind::Public, text);
         }
-        self.all
-            .push((path, Kind::Public, Content::Replacement(text)));
+        self.entries
+            .push((path, FileKind::Public, FileContent::Replacement(text)));
     }
 
     async fn add_store_credentials(
@@ -195,7 +199,7 @@ impl Files {
                 .iter()
                 .map(|(name, value)| format!("{name}={value}\n"))
                 .collect();
-            self.add(file, Kind::Irreplaceable, text);
+            self.add(file, FileKind::Irreplaceable, text);
         }
         Ok(())
     }
@@ -226,7 +230,7 @@ impl Files {
             (true, false) => return Err(incomplete_pair(certificate, key)),
             (false, true) => return Err(incomplete_pair(key, certificate)),
             (true, true) => {
-                let names = api_ca::names_in(certificate);
+                let names = api_ca::subject_alt_names(certificate);
                 if ca_certificate.exists()
                     && let Some(missing) = init
                         .schedulers
@@ -239,10 +243,10 @@ impl Files {
                     ));
                 }
                 let all = [
-                    (certificate, Kind::Public),
-                    (key, Kind::Secret),
-                    (&ca_certificate, Kind::Public),
-                    (&ca_key, Kind::CaKey),
+                    (certificate, FileKind::Public),
+                    (key, FileKind::Secret),
+                    (&ca_certificate, FileKind::Public),
+                    (&ca_key, FileKind::CaKey),
                 ];
                 for (path, kind) in all.into_iter().filter(|(path, _)| path.exists()) {
                     self.add(path, kind, String::new());
@@ -269,27 +273,28 @@ impl Files {
             .iter()
             .map(ToString::to_string)
             .chain(init.api_names.iter().cloned());
-        let names: BTreeSet<String> =
-            names.chain(api_ca::names_in(certificate)).collect();
+        let names: BTreeSet<String> = names
+            .chain(api_ca::subject_alt_names(certificate))
+            .collect();
         let issued = api_ca::issue(&ca, Vec::from_iter(names)).await?;
-        self.add(&ca_key, Kind::CaKey, ca.key);
-        self.add(&ca_certificate, Kind::Public, ca.certificate);
+        self.add(&ca_key, FileKind::CaKey, ca.key);
+        self.add(&ca_certificate, FileKind::Public, ca.certificate);
         for (path, kind, text) in [
-            (key, Kind::Secret, issued.1),
-            (certificate, Kind::Public, issued.0),
+            (key, FileKind::Secret, issued.1),
+            (certificate, FileKind::Public, issued.0),
         ] {
             let content = if path.exists() {
-                Content::Replacement(text)
+                FileContent::Replacement(text)
             } else {
-                Content::New(text)
+                FileContent::New(text)
             };
-            self.all.push((path.to_owned(), kind, content));
+            self.entries.push((path.to_owned(), kind, content));
         }
         Ok(())
     }
 
     pub(super) fn api_ca(&self) -> Option<&Path> {
-        self.all
+        self.entries
             .iter()
             .map(|(path, _, _)| path.as_path())
             .find(|path| path.ends_with("api-ca.crt"))
@@ -297,21 +302,21 @@ impl Files {
 
     /// Returns the paths of the irreplaceable secrets that this run has generated. An existing
     /// service already has its own, and cannot use new ones.
-    pub(super) fn new_irreplaceable(&self) -> Vec<String> {
-        let new = self.all.iter().filter(|(_, kind, content)| {
-            *kind == Kind::Irreplaceable && matches!(content, Content::New(_))
+    pub(super) fn new_irreplaceable_paths(&self) -> Vec<String> {
+        let new = self.entries.iter().filter(|(_, kind, content)| {
+            *kind == FileKind::Irreplaceable && matches!(content, FileContent::New(_))
         });
         new.map(|(path, _, _)| path.display().to_string()).collect()
     }
 
     pub(super) fn has_new_secrets(&self) -> bool {
-        !self.new_irreplaceable().is_empty()
+        !self.new_irreplaceable_paths().is_empty()
     }
 
-    pub(super) fn precautions(&self, options: &Options) -> Vec<String> {
+    pub(super) fn safekeeping_steps(&self, options: &Options) -> Vec<String> {
         let mut steps = Vec::new();
         if self.has_new_secrets() {
-            let credential_files = secrets::files(options).into_values();
+            let credential_files = secrets::credential_files(options).into_values();
             let elsewhere =
                 credential_files.filter(|path| !path.starts_with(&self.directory));
             let elsewhere: String = elsewhere
@@ -330,7 +335,10 @@ impl Files {
                 self.directory.display()
             ));
         }
-        let ca_key = self.all.iter().filter(|(_, kind, _)| *kind == Kind::CaKey);
+        let ca_key = self
+            .entries
+            .iter()
+            .filter(|(_, kind, _)| *kind == FileKind::CaKey);
         steps.extend(ca_key.map(|(path, _, _)| {
             format!("Once your copy has it, delete this here. You need it only to renew the API's certificate, which lasts a year:\n  {}", path.display())
         }));
@@ -347,15 +355,15 @@ impl Files {
             }
             _ => None,
         };
-        for (path, kind, content) in &self.all {
+        for (path, kind, content) in &self.entries {
             let file_error = |source| InitError::File {
                 path: path.clone(),
                 source,
             };
             let verb = match content {
-                Content::Existing => Ok("kept"),
-                Content::New(text) => create(path, text).map(|()| "created"),
-                Content::Replacement(text) => replace(path, text).map(|()| "wrote"),
+                FileContent::Existing => Ok("kept"),
+                FileContent::New(text) => create(path, text).map(|()| "created"),
+                FileContent::Replacement(text) => replace(path, text).map(|()| "wrote"),
             };
             print_line(&format!(
                 "{:9}{}",
@@ -364,14 +372,14 @@ impl Files {
             ));
             // Leave the permissions of existing files outside the directory alone, since other
             // programs may use them too.
-            if matches!(content, Content::Existing)
+            if matches!(content, FileContent::Existing)
                 && (group.is_none() || !path.starts_with(&self.directory))
             {
                 continue;
             }
             let mode = match kind {
-                Kind::Public => 0o644,
-                Kind::Secret | Kind::Irreplaceable if group.is_some() => {
+                FileKind::Public => 0o644,
+                FileKind::Secret | FileKind::Irreplaceable if group.is_some() => {
                     chown(path, Some(0), group).map_err(file_error)?;
                     0o640
                 }

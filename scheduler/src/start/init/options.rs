@@ -19,7 +19,8 @@ const SMALL_EXAMPLE: &str = include_str!("../../../../config/examples/small-meso
 const EXAMPLE_DIRECTORY: &str = "/etc/etcd-mesos/";
 /// The options file that the Debian package installs. `init` starts over from an example only if
 /// the file is missing or has exactly this content.
-const PACKAGED: &str = include_str!("../../../../packages/etcd-mesos/options.json");
+const PACKAGED_OPTIONS_FILE: &str =
+    include_str!("../../../../packages/etcd-mesos/options.json");
 
 /// Returns the options, and the new text of the options file if it has to be written.
 pub(super) fn resolve(
@@ -27,9 +28,12 @@ pub(super) fn resolve(
     file: &Path,
 ) -> Result<(Options, Option<String>), InitError> {
     let address = own_address(init)?;
-    let mut flags = flags(init);
-    if !file.exists() || fs::read_to_string(file).is_ok_and(|text| text == PACKAGED) {
-        let mut overrides = defaults(init, address, file.parent().unwrap_or(file))?;
+    let mut flags = flag_overrides(init);
+    if !file.exists()
+        || fs::read_to_string(file).is_ok_and(|text| text == PACKAGED_OPTIONS_FILE)
+    {
+        let mut overrides =
+            default_overrides(init, address, file.parent().unwrap_or(file))?;
         overrides.append(&mut flags);
         let loaded = load(None, overrides)?;
         return Ok((loaded.options.clone(), Some(options_file_text(&loaded))));
@@ -48,7 +52,7 @@ pub(super) fn resolve(
             .and_then(|text| text.parse::<SocketAddr>().ok());
         flags.splice(
             ..0,
-            addresses(
+            listen_overrides(
                 address,
                 scheduler.listen.port(),
                 binaries_address.map(|address| address.port()),
@@ -74,7 +78,7 @@ pub(super) fn resolve(
 
 pub(super) fn validate_paths(options: &Options) -> Result<(), InitError> {
     let scheduler = &options.scheduler;
-    let mut paths = secrets::files(options);
+    let mut paths = secrets::credential_files(options);
     paths.insert("scheduler.state_dir", scheduler.state_dir.clone());
     paths.extend(
         scheduler
@@ -129,7 +133,7 @@ fn own_address(init: &Init) -> Result<IpAddr, InitError> {
     })
 }
 
-fn flags(init: &Init) -> Vec<Override> {
+fn flag_overrides(init: &Init) -> Vec<Override> {
     let dedicated_flags = [
         ("scheduler.masters", "--masters", &init.masters),
         ("scheduler.zookeeper", "--zookeeper", &init.zookeeper),
@@ -148,7 +152,7 @@ fn flags(init: &Init) -> Vec<Override> {
 
 /// Returns the options of a new installation. They come from the small example if there is no
 /// backup store, ZooKeeper or standby, and from the production example otherwise.
-fn defaults(
+fn default_overrides(
     init: &Init,
     address: IpAddr,
     directory: &Path,
@@ -160,7 +164,7 @@ fn defaults(
     };
     let has_standby = init.schedulers.len() > 1;
     let is_small = init.store.is_none() && init.zookeeper.is_none() && !has_standby;
-    let mut overrides = example(
+    let mut overrides = example_overrides(
         if is_small {
             SMALL_EXAMPLE
         } else {
@@ -168,7 +172,7 @@ fn defaults(
         },
         directory,
     );
-    overrides.extend(addresses(address, 8080, Some(8081)));
+    overrides.extend(listen_overrides(address, 8080, Some(8081)));
     if is_small {
         return Ok(overrides);
     }
@@ -208,7 +212,7 @@ fn defaults(
 
 /// Returns the options of an example file, with the paths below `/etc/etcd-mesos/` moved to
 /// `directory`.
-fn example(text: &str, directory: &Path) -> Vec<Override> {
+fn example_overrides(text: &str, directory: &Path) -> Vec<Override> {
     let example: Value = serde_json::from_str(text).unwrap_or_default();
     let mut overrides = Vec::new();
     for (section, options) in example.as_object().into_iter().flatten() {
@@ -224,7 +228,11 @@ fn example(text: &str, directory: &Path) -> Vec<Override> {
     overrides
 }
 
-fn addresses(ip: IpAddr, api_port: u16, binaries_port: Option<u16>) -> Vec<Override> {
+fn listen_overrides(
+    ip: IpAddr,
+    api_port: u16,
+    binaries_port: Option<u16>,
+) -> Vec<Override> {
     let ports = [
         ("scheduler.listen", Some(api_port)),
         ("scheduler.programs_listen", binaries_port),

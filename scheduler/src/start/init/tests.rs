@@ -11,7 +11,7 @@ use crate::controllers::certificates::api_ca;
 use crate::controllers::certificates::api_tls::Tls;
 use crate::http::access::Access;
 
-const FIRST: &str = "--masters zk://127.0.0.1:1/mesos --store file:///backups";
+const FIRST_RUN_FLAGS: &str = "--masters zk://127.0.0.1:1/mesos --store file:///backups";
 
 /// Runs `init` without its checks of ZooKeeper, Mesos and etcd.
 async fn initialize(directory: &Path, flags: &str) -> Result<Options, InitError> {
@@ -44,7 +44,7 @@ fn contents(directory: &Path) -> BTreeMap<String, String> {
         .collect()
 }
 
-fn changed(before: &BTreeMap<String, String>, directory: &Path) -> Vec<String> {
+fn changed_files(before: &BTreeMap<String, String>, directory: &Path) -> Vec<String> {
     contents(directory)
         .into_iter()
         .filter(|(name, text)| before.get(name) != Some(text))
@@ -61,9 +61,10 @@ async fn the_files_are_usable_and_private() {
         include_str!("../../../../packages/etcd-mesos/options.json"),
     )
     .unwrap();
-    let options = initialize(directory, &format!("{FIRST} --set node.mem=8192"))
-        .await
-        .unwrap();
+    let options =
+        initialize(directory, &format!("{FIRST_RUN_FLAGS} --set node.mem=8192"))
+            .await
+            .unwrap();
     let scheduler = &options.scheduler;
     assert_eq!(
         (options.node.mem.0, scheduler.zookeeper.as_deref()),
@@ -143,9 +144,9 @@ async fn another_run_changes_only_addresses_and_what_is_missing() {
     let refusal =
         async |flags: &str| initialize(directory, flags).await.unwrap_err().to_string();
     assert!(refusal("").await.contains("--masters is missing"));
-    initialize(directory, FIRST).await.unwrap();
+    initialize(directory, FIRST_RUN_FLAGS).await.unwrap();
     let first = contents(directory);
-    for flags in [FIRST, ""] {
+    for flags in [FIRST_RUN_FLAGS, ""] {
         initialize(directory, flags).await.unwrap();
     }
     assert!(
@@ -153,7 +154,7 @@ async fn another_run_changes_only_addresses_and_what_is_missing() {
             .await
             .contains("has backup.store =")
     );
-    assert_eq!(changed(&first, directory), [""; 0]);
+    assert_eq!(changed_files(&first, directory), [""; 0]);
 
     fs::remove_file(directory.join("api.crt")).unwrap();
     assert!(refusal("").await.contains("api.key exists"));
@@ -164,7 +165,7 @@ async fn another_run_changes_only_addresses_and_what_is_missing() {
         .scheduler;
     assert_eq!(standby.programs_listen.as_deref(), Some("127.0.0.2:8081"));
     assert_eq!(
-        changed(&first, directory),
+        changed_files(&first, directory),
         ["api.crt", "api.key", "options.json"]
     );
 }
@@ -173,16 +174,19 @@ async fn another_run_changes_only_addresses_and_what_is_missing() {
 async fn a_renewal_keeps_the_names_and_changes_nothing_without_the_ca() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
-    initialize(directory, &format!("{FIRST} --api-names etcd.example"))
-        .await
-        .unwrap();
+    initialize(
+        directory,
+        &format!("{FIRST_RUN_FLAGS} --api-names etcd.example"),
+    )
+    .await
+    .unwrap();
     let first = contents(directory);
     initialize(directory, "--renew-api-certificate")
         .await
         .unwrap();
-    assert_eq!(changed(&first, directory), ["api.crt", "api.key"]);
+    assert_eq!(changed_files(&first, directory), ["api.crt", "api.key"]);
     assert_eq!(
-        api_ca::names_in(&directory.join("api.crt")),
+        api_ca::subject_alt_names(&directory.join("api.crt")),
         ["127.0.0.1", "127.0.0.2", "etcd.example"]
     );
 
@@ -202,11 +206,11 @@ async fn slips_are_refused_before_anything_is_written() {
     fs::write(backup.join("etcd_snapshot.tar.gz.age"), "").unwrap();
     for (flags, expected) in [
         (
-            FIRST.replace("/backups", store.path().to_str().unwrap()),
+            FIRST_RUN_FLAGS.replace("/backups", store.path().to_str().unwrap()),
             "a new key would not open",
         ),
         (
-            format!("{FIRST} --set scheduler.mesos_credential=credential"),
+            format!("{FIRST_RUN_FLAGS} --set scheduler.mesos_credential=credential"),
             "needs an absolute path",
         ),
     ] {
@@ -219,7 +223,7 @@ async fn slips_are_refused_before_anything_is_written() {
             "{error}"
         );
     }
-    let mut options = initialize(directory.path(), FIRST).await.unwrap();
+    let mut options = initialize(directory.path(), FIRST_RUN_FLAGS).await.unwrap();
     for (path, is_shared) in [
         ("", false),
         ("/mesos-etcd", false),

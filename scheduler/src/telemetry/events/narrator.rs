@@ -55,7 +55,7 @@ impl Narrator {
         after: &Published,
     ) -> Vec<NewEvent> {
         // Times are not compared anywhere, since a step of the clock changes them all.
-        if before.state.adopted().is_some() != after.state.adopted().is_some() {
+        if before.state.adopted_at().is_some() != after.state.adopted_at().is_some() {
             // Nothing else has happened to the members.
             return vec![adopted(&after.state)];
         }
@@ -355,7 +355,7 @@ fn cluster(before: &Cluster, after: &Cluster) -> Option<NewEvent> {
         MembersPhase::Formed if after.is_identity_unknown() => return None,
         MembersPhase::Formed => What::ClusterFormed { cluster_id },
     };
-    Some(NewEvent::of_service(what).because(after.why_stopping()))
+    Some(NewEvent::of_service(what).because(after.stop_reason()))
 }
 
 /// The earlier name of a pod; none for a new one. While a member is replaced, the old one
@@ -426,7 +426,7 @@ impl PodChange<'_> {
             left.awaits_operator() && left.placement().stage == PlacementStage::Confirmed
         });
         let left = left.and_then(|left| Some(&left.departure()?.why));
-        let avoided = state.avoided().get(&place.agent_id);
+        let avoided = state.avoided_agents().get(&place.agent_id);
         if matches!(place.stage, PlacementStage::Requested(_)) {
             let why = avoided.map(|avoided| &avoided.why).or(left);
             self.event(What::ReservationFailed { agent_id, host })

@@ -543,7 +543,7 @@ fn the_volume_of_a_removed_pod_is_retained() {
         .clone();
     model.state.edit_left_volumes().push(
         Volume::left_by(ONE.pod(), placement, samples::NOW, "it was removed")
-            .for_operator(),
+            .retained_for_operator(),
     );
     let told = lines(narrator().tell(&before, &samples::published(&model)));
     assert_eq!(

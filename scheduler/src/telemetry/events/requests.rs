@@ -21,18 +21,18 @@ const SIZE_MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The operator requests in progress. Each is identified by the sequence number of its event.
 #[derive(Debug, Default)]
-pub(super) struct Requests {
+pub(super) struct OpenRequests {
     /// The newest request that concerns the whole service, until its work is done.
-    of_service: Option<u64>,
+    service_request: Option<u64>,
     /// The request that each pod is working on, until the pod is healthy with nothing pending.
-    of_pods: BTreeMap<SlotName, u64>,
+    pod_requests: BTreeMap<SlotName, u64>,
 }
 
-impl Requests {
+impl OpenRequests {
     pub(super) fn begin(&mut self, request: u64, pod: Option<SlotName>) {
         match pod {
-            Some(pod) => drop(self.of_pods.insert(pod.current(), request)),
-            None => self.of_service = Some(request),
+            Some(pod) => drop(self.pod_requests.insert(pod.current(), request)),
+            None => self.service_request = Some(request),
         }
     }
 
@@ -42,12 +42,13 @@ impl Requests {
         for event in events {
             event.follows = self.request_of_event(event, published);
         }
-        self.of_pods.retain(|pod, _| !is_pod_idle(*pod, published));
-        let pods = &self.of_pods;
+        self.pod_requests
+            .retain(|pod, _| !is_pod_idle(*pod, published));
+        let pods = &self.pod_requests;
         let is_open = |request: &u64| {
             pods.values().any(|it| it == request) || has_requested_work(published)
         };
-        self.of_service = self.of_service.filter(is_open);
+        self.service_request = self.service_request.filter(is_open);
     }
 
     fn request_of_event(
@@ -68,7 +69,7 @@ impl Requests {
                 }) =>
             {
                 pod.and_then(|pod| self.request_of_pod(pod))
-                    .or(self.of_service)
+                    .or(self.service_request)
             }
             (
                 What::StopAsked { .. }
@@ -76,7 +77,7 @@ impl Requests {
                 | What::PlacementChosen { .. },
                 Some(pod),
             ) => {
-                let request = self.request_of_pod(pod).or(self.of_service)?;
+                let request = self.request_of_pod(pod).or(self.service_request)?;
                 self.begin(request, Some(pod));
                 Some(request)
             }
@@ -94,7 +95,7 @@ impl Requests {
                 self.request_of_pod_or_service(pod, is_healthy)
             }
             (What::UsersSwitched { .. } | What::ClusterForming { .. }, None)
-            | (What::ClusterFormed { .. }, None) => self.of_service,
+            | (What::ClusterFormed { .. }, None) => self.service_request,
             _ => None,
         }
     }
@@ -102,13 +103,13 @@ impl Requests {
     fn request_of_pod_or_service(&self, pod: SlotName, is_healthy: bool) -> Option<u64> {
         match self.request_of_pod(pod) {
             Some(request) => Some(request),
-            None if is_healthy => self.of_service,
+            None if is_healthy => self.service_request,
             None => None,
         }
     }
 
     fn request_of_pod(&self, pod: SlotName) -> Option<u64> {
-        self.of_pods.get(&pod.current()).copied()
+        self.pod_requests.get(&pod.current()).copied()
     }
 }
 
@@ -170,7 +171,7 @@ mod tests {
 
     const REQUEST: u64 = 7;
 
-    fn without(pods: &[u16]) -> Model {
+    fn model_with_pods_down(pods: &[u16]) -> Model {
         let mut model = samples::healthy_model();
         for pod in pods {
             model.update_seen(SlotName::of(*pod), |it| {
@@ -183,58 +184,65 @@ mod tests {
 
     /// Simulates one planner pass that emits `event` and leaves the pods in `down` unhealthy.
     /// Returns the request to which the event is attributed.
-    fn follows(requests: &mut Requests, event: NewEvent, down: &[u16]) -> Option<u64> {
+    fn attributed_request(
+        requests: &mut OpenRequests,
+        event: NewEvent,
+        down: &[u16],
+    ) -> Option<u64> {
         let mut events = [event];
-        requests.assign(&mut events, &samples::published(&without(down)));
+        requests.assign(
+            &mut events,
+            &samples::published(&model_with_pods_down(down)),
+        );
         events[0].follows
     }
 
-    fn stops(pod: u16) -> NewEvent {
+    fn stop_event(pod: u16) -> NewEvent {
         let task_id = "t".to_owned();
         NewEvent::of_pod(SlotName::of(pod), What::StopAsked { task_id })
     }
 
-    fn waits(pod: u16) -> NewEvent {
+    fn waiting_event(pod: u16) -> NewEvent {
         NewEvent::of_pod(SlotName::of(pod), What::WaitingChanged { code: None })
     }
 
-    fn leads_no_more(pod: &str) -> NewEvent {
+    fn leader_change_event(pod: &str) -> NewEvent {
         let (from, to) = (Some(pod.to_owned()), "etcd-2".to_owned());
         NewEvent::of_service(What::LeaderMoved { from, to })
     }
 
     #[test]
     fn a_request_for_a_pod_lasts_until_the_pod_is_at_rest() {
-        let mut requests = Requests::default();
+        let mut requests = OpenRequests::default();
         requests.begin(REQUEST, Some(SlotName::of(1)));
         for (event, down, expected) in [
-            (stops(1), &[1][..], Some(REQUEST)),
-            (leads_no_more("etcd-1"), &[1], Some(REQUEST)),
-            (waits(2), &[1], None),
-            (leads_no_more("etcd-0"), &[1], None),
-            (waits(1), &[], Some(REQUEST)),
-            (stops(1), &[1], None),
+            (stop_event(1), &[1][..], Some(REQUEST)),
+            (leader_change_event("etcd-1"), &[1], Some(REQUEST)),
+            (waiting_event(2), &[1], None),
+            (leader_change_event("etcd-0"), &[1], None),
+            (waiting_event(1), &[], Some(REQUEST)),
+            (stop_event(1), &[1], None),
         ] {
-            let found = follows(&mut requests, event.clone(), down);
+            let found = attributed_request(&mut requests, event.clone(), down);
             assert_eq!(found, expected, "{event:?}");
         }
     }
 
     #[test]
     fn troubles_during_a_plan_belong_to_no_request() {
-        let mut requests = Requests::default();
+        let mut requests = OpenRequests::default();
         requests.begin(REQUEST, None);
         let lost = NewEvent::of_service(What::SubscriptionLost);
         for (event, down, expected) in [
-            (stops(1), &[1][..], Some(REQUEST)),
-            (waits(1), &[1], Some(REQUEST)),
-            (waits(2), &[1, 2], None),
-            (leads_no_more("etcd-0"), &[0, 1], None),
+            (stop_event(1), &[1][..], Some(REQUEST)),
+            (waiting_event(1), &[1], Some(REQUEST)),
+            (waiting_event(2), &[1, 2], None),
+            (leader_change_event("etcd-0"), &[0, 1], None),
             (lost, &[1], None),
-            (waits(1), &[], Some(REQUEST)),
-            (stops(2), &[2], None),
+            (waiting_event(1), &[], Some(REQUEST)),
+            (stop_event(2), &[2], None),
         ] {
-            let found = follows(&mut requests, event.clone(), down);
+            let found = attributed_request(&mut requests, event.clone(), down);
             assert_eq!(found, expected, "{event:?}");
         }
     }

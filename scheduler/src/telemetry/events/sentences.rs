@@ -150,9 +150,13 @@ fn sentence_about(subject: &str, what: &What, detail: Option<Detail>) -> String 
         What::CertificateExpires { port, days } => format!(
             "{subject} has not renewed its certificate for {port}, which expires in {days} days"
         ),
-        What::WaitingChanged { code: Some(code) } => waiting(subject, code, detail),
-        What::FaultBegan { code, severity } => fault_began(subject, code, *severity),
-        What::FaultEnded { code } => fault_ended(subject, code),
+        What::WaitingChanged { code: Some(code) } => {
+            waiting_sentence(subject, code, detail)
+        }
+        What::FaultBegan { code, severity } => {
+            fault_began_sentence(subject, code, *severity)
+        }
+        What::FaultEnded { code } => fault_ended_sentence(subject, code),
         What::WaitingChanged { code: None } => format!("{subject} is ready"),
         // The scheduler never emits `What::Unknown`. It only results from deserializing an event of
         // a newer release.
@@ -160,7 +164,7 @@ fn sentence_about(subject: &str, what: &What, detail: Option<Detail>) -> String 
     }
 }
 
-fn waiting(subject: &str, code: &str, detail: Option<Detail>) -> String {
+fn waiting_sentence(subject: &str, code: &str, detail: Option<Detail>) -> String {
     let predicate = match detail {
         Some(Detail::Compacting) => Predicate::Is("compacting"),
         Some(Detail::Defragmenting) => Predicate::Is("defragmenting"),
@@ -170,25 +174,27 @@ fn waiting(subject: &str, code: &str, detail: Option<Detail>) -> String {
             .predicate
             .unwrap_or(Predicate::Is("waiting")),
     };
-    format!("{subject} {}", predicate.affirmed())
+    format!("{subject} {}", predicate.holds_phrase())
 }
 
-fn fault_began(subject: &str, code: &str, severity: Severity) -> String {
+fn fault_began_sentence(subject: &str, code: &str, severity: Severity) -> String {
     let fault = if severity == Severity::Serious {
         "a serious fault"
     } else {
         "a fault"
     };
     match Code::named(code).declaration().predicate {
-        Some(predicate) => format!("{subject} has {fault}: it {}", predicate.affirmed()),
+        Some(predicate) => {
+            format!("{subject} has {fault}: it {}", predicate.holds_phrase())
+        }
         None => format!("{subject} has {fault}"),
     }
 }
 
-fn fault_ended(subject: &str, code: &str) -> String {
+fn fault_ended_sentence(subject: &str, code: &str) -> String {
     let ended = format!("the fault of {subject} has ended");
     match Code::named(code).declaration().predicate {
-        Some(predicate) => format!("{ended}: it {}", predicate.ended()),
+        Some(predicate) => format!("{ended}: it {}", predicate.ended_phrase()),
         None => ended,
     }
 }

@@ -32,11 +32,15 @@ impl Cli {
     }
 
     pub(crate) fn output(&self, arguments: &str) -> Result<Output> {
-        self.output_in(".".as_ref(), arguments)
+        self.output_with_file(".".as_ref(), arguments)
     }
 
     /// Runs `dcos-etcd`, with `file` substituted for the word `FILE` in `arguments`.
-    fn output_in(&self, file: &std::path::Path, arguments: &str) -> Result<Output> {
+    fn output_with_file(
+        &self,
+        file: &std::path::Path,
+        arguments: &str,
+    ) -> Result<Output> {
         self.run(
             Command::new(programs::own_program("dcos-etcd")?),
             file,
@@ -46,14 +50,14 @@ impl Cli {
 
     /// Prints and runs an operator's command, through `dcos etcd` in a package test. `file` is
     /// substituted for the word `FILE` in `arguments`.
-    pub(crate) fn operate_with(
+    pub(crate) fn operate_with_file(
         &self,
         file: &std::path::Path,
         arguments: &str,
     ) -> Result<Output> {
         let Some((_, dcos)) = &self.package else {
             eprintln!("$ dcos-etcd {arguments}");
-            return self.output_in(file, arguments);
+            return self.output_with_file(file, arguments);
         };
         eprintln!("$ dcos etcd {arguments}");
         let mut command = dcos.command();
@@ -113,7 +117,7 @@ impl Cli {
             return Ok(Some(tls));
         }
         let directory = tempfile::tempdir()?;
-        self.output_in(directory.path(), "tls issue --cn root --out FILE")?;
+        self.output_with_file(directory.path(), "tls issue --cn root --out FILE")?;
         let read = |name| fs::read(directory.path().join(name));
         Ok(Some(tls.identity(Identity::from_pem(
             read("root.crt")?,
@@ -155,7 +159,7 @@ pub(crate) fn wait_for<T>(check: impl Fn() -> Result<T>) -> Result<T> {
 
 impl Operator for Cli {
     fn operate(&self, arguments: &str) -> Result<String> {
-        let output = self.operate_with(".".as_ref(), arguments)?;
+        let output = self.operate_with_file(".".as_ref(), arguments)?;
         Ok(String::from_utf8_lossy(&output.stderr).into_owned())
     }
 

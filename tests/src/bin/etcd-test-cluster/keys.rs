@@ -16,7 +16,7 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(50);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) struct Keys {
+pub(crate) struct KeyWriter {
     cli: Cli,
     runtime: Runtime,
     options: ConnectOptions,
@@ -37,9 +37,9 @@ fn connect_options(cli: &Cli) -> Result<ConnectOptions> {
         .fold(options, ConnectOptions::with_tls))
 }
 
-impl Keys {
+impl KeyWriter {
     pub(crate) fn connect(cli: &Cli) -> Result<Self> {
-        Ok(Keys {
+        Ok(KeyWriter {
             cli: cli.clone(),
             runtime: Runtime::new()?,
             options: connect_options(cli)?,

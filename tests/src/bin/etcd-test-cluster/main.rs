@@ -16,12 +16,12 @@ use etcd_tests::service::is_healthy;
 use serde_json::Value;
 
 use cli::Cli;
-use keys::{Keys, PREFIX};
+use keys::{KeyWriter, PREFIX};
 use steps::Steps;
 
 const CLEANUP_HINT: &str = "To clean up after an interrupted test, see docs/getting-started/production-checklist.md#an-installed-service";
 
-struct Run {
+struct ClusterTest {
     steps: Steps,
     members: usize,
     heartbeat_ms: u64,
@@ -54,7 +54,7 @@ fn main() -> Result<()> {
          takes it back, grows to five members if the agents have capacity, takes and verifies a backup, and RESTORES it.\n\
          Then it removes its keys, backups and extra members."
     );
-    let mut run = Run::prepare(cli, &status).context("nothing was changed")?;
+    let mut run = ClusterTest::prepare(cli, &status).context("nothing was changed")?;
     let Some(confirmed_name) = std::env::args().nth(1) else {
         eprintln!(
             "The service is empty, and nothing was changed. To start, add CONFIRM={service}"
@@ -99,7 +99,7 @@ fn heartbeat_ms(options: &Value) -> Result<u64> {
         .context("no etcd.heartbeat_interval")
 }
 
-impl Run {
+impl ClusterTest {
     fn prepare(cli: &Cli, status: &ServiceStatus) -> Result<Self> {
         ensure!(
             is_healthy(status) && status.plans.iter().all(|plan| !plan.has_work()),
@@ -118,7 +118,7 @@ impl Run {
                 || options["etcd"]["tls_enabled"] != true,
             "self-signed certificates change with each member"
         );
-        let mut keys = Keys::connect(cli)?;
+        let mut keys = KeyWriter::connect(cli)?;
         let count = keys.count_all()?;
         ensure!(
             count == 0,
@@ -144,7 +144,7 @@ impl Run {
             "the service retains volumes of former members"
         );
         let can_grow = members == 3 && cli.can_grow()?;
-        Ok(Run {
+        Ok(ClusterTest {
             steps: Steps::new(keys),
             members,
             heartbeat_ms: heartbeat_ms(&options)?,
@@ -183,7 +183,7 @@ impl Run {
         let backup = backup.context("the new backup is not listed")?;
         self.steps.keys.delete()?;
         self.steps.keys.validate()?;
-        self.steps.step_then(
+        self.steps.step_with_check(
             "Restore",
             || cli.restore(members, &backup.id),
             |keys| {

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use crate::cli::{Cli, TIME_LIMIT, wait_for};
 use crate::dcos::Dcos;
-use crate::keys::Keys;
+use crate::keys::KeyWriter;
 use crate::steps::Steps;
 
 /// A service that this test has installed.
@@ -34,7 +34,9 @@ pub(crate) fn run(options_file: Option<&str>) -> Result<()> {
     let options = match options_file {
         Some(file) => {
             let text = fs::read(file).with_context(|| format!("cannot read {file}"))?;
-            etcd_config::for_package(&read_document(&text, &Origin::File(file.into()))?.1)
+            etcd_config::to_package_format(
+                &read_document(&text, &Origin::File(file.into()))?.1,
+            )
         }
         None => json!({}),
     };
@@ -87,7 +89,7 @@ fn with_service(
     let started = Instant::now();
     let mut steps = None;
     let test_result = service.install(options, members).and_then(|()| {
-        let steps = steps.insert(Steps::new(Keys::connect(&service.cli)?));
+        let steps = steps.insert(Steps::new(KeyWriter::connect(&service.cli)?));
         steps.record("Installation", started, &Ok(()));
         test(&service, steps)
     });
@@ -147,8 +149,10 @@ impl Installation {
         let file = self.dcos.file("options.json");
         for (options, flags) in [(&first, ""), (&second, " --wait")] {
             fs::write(&file, options.to_string())?;
-            self.cli
-                .operate_with(&file, &format!("update start --options FILE{flags}"))?;
+            self.cli.operate_with_file(
+                &file,
+                &format!("update start --options FILE{flags}"),
+            )?;
         }
         let target: Value = self.dcos.get(&self.path("configurations/target/options"))?;
         let target_options = &target["options"];
@@ -187,7 +191,7 @@ impl Installation {
                 Ok(())
             })
         };
-        steps.step_then("TLS, until clients move", until_pause, |keys| {
+        steps.step_with_check("TLS, until clients move", until_pause, |keys| {
             keys.reconnect()?;
             keys.validate()
         })?;
@@ -233,10 +237,11 @@ impl Installation {
         })?;
         steps.keys.delete()?;
         let restore = || {
-            self.cli.operate_with(&file, "restore FILE --yes --wait")?;
+            self.cli
+                .operate_with_file(&file, "restore FILE --yes --wait")?;
             self.cli.wait_until_healthy(members).map(drop)
         };
-        steps.step_then("Restore", restore, |keys| {
+        steps.step_with_check("Restore", restore, |keys| {
             // A restore is expected to discard the writes after the backup.
             keys.acknowledged = keys_in_backup;
             keys.validate()

@@ -4,15 +4,15 @@ use std::time::Instant;
 
 use anyhow::Result;
 
-use crate::keys::Keys;
+use crate::keys::KeyWriter;
 
 pub(crate) struct Steps {
-    pub(crate) keys: Keys,
+    pub(crate) keys: KeyWriter,
     table: Vec<String>,
 }
 
 impl Steps {
-    pub(crate) fn new(keys: Keys) -> Self {
+    pub(crate) fn new(keys: KeyWriter) -> Self {
         Steps {
             keys,
             table: Vec::new(),
@@ -25,16 +25,16 @@ impl Steps {
         name: &str,
         operation: impl FnOnce() -> Result<()>,
     ) -> Result<()> {
-        self.step_then(name, operation, Keys::validate)
+        self.step_with_check(name, operation, KeyWriter::validate)
     }
 
     /// Runs `operation` while the client writes, then runs `check`, and adds the result to the
     /// table.
-    pub(crate) fn step_then(
+    pub(crate) fn step_with_check(
         &mut self,
         name: &str,
         operation: impl FnOnce() -> Result<()>,
-        check: impl FnOnce(&mut Keys) -> Result<()>,
+        check: impl FnOnce(&mut KeyWriter) -> Result<()>,
     ) -> Result<()> {
         let started = Instant::now();
         let gap = self

@@ -6,12 +6,12 @@ use etcd_api::requests::{Method, Route, catalog};
 use etcd_tests::{Service, etcd};
 
 use super::changes::CHANGES;
-use super::{at_rest, run};
+use super::{run_cli, wait_until_idle};
 
 pub(super) async fn change_and_undo(service: &mut Service) {
     let file = service.root().join("backup.tar.gz").display().to_string();
     for group in CHANGES {
-        let status = at_rest(service).await;
+        let status = wait_until_idle(service).await;
         if group[0].starts_with("restore") {
             etcd::client(&status)
                 .await
@@ -21,10 +21,10 @@ pub(super) async fn change_and_undo(service: &mut Service) {
                 .unwrap();
         }
         for line in group {
-            run(service, &line.replace("FILE", &file)).await;
+            run_cli(service, &line.replace("FILE", &file)).await;
         }
     }
-    at_rest(service).await;
+    wait_until_idle(service).await;
 }
 
 /// Returns a valid value for a required parameter of a route.
@@ -67,7 +67,7 @@ pub(super) async fn read_all(service: &Service, has_tls: bool) {
         let (mut path, mut query) = (route.path.to_owned(), String::new());
         for field in &request.parameters {
             let name = field.name;
-            if route.has_in_path(name) {
+            if route.has_path_parameter(name) {
                 path =
                     path.replace(&format!("{{{name}}}"), example(route, name, operation));
             } else if field.is_required || ["key", "on"].contains(&name) {

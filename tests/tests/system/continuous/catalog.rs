@@ -25,7 +25,7 @@ impl ContinuousBackupSite {
     async fn rebuild(self) -> ContinuousBackupSite {
         let mut service = self.lose_all_but_the_store().await;
         service.set_option("backup", "restore_from", json!("latest"));
-        let rebuilt = ContinuousBackupSite::on(service, 1).await;
+        let rebuilt = ContinuousBackupSite::with_service(service, 1).await;
         let manual = include_str!("../../../../docs/recovery/scheduler-loss.md");
         let (_, section) = manual.split_once("## Rebuild from a backup").unwrap();
         for command in section
@@ -46,7 +46,9 @@ impl ContinuousBackupSite {
     /// Loses everything but the backup store and installs an empty cluster. Once the empty cluster
     /// has been backed up too, restores `latest`.
     async fn reinstall_and_restore(self) -> ContinuousBackupSite {
-        let new = ContinuousBackupSite::on(self.lose_all_but_the_store().await, 1).await;
+        let new =
+            ContinuousBackupSite::with_service(self.lose_all_but_the_store().await, 1)
+                .await;
         new.wait_for("a backup of the empty cluster", |list| {
             list.backups.iter().any(|backup| backup.doubt.is_some())
         })
@@ -100,7 +102,7 @@ async fn a_store_of_the_previous_release_opens_whole() {
     let mut service = Service::on_agents(1).await.unwrap();
     let [previous, _] = crate::previous_release::programs();
     service.use_programs_in(&previous);
-    let mut old = ContinuousBackupSite::on(service, 1).await;
+    let mut old = ContinuousBackupSite::with_service(service, 1).await;
     old.operator = old.operator.of_release(&previous);
     let (_, noon) = old.put_and_time("key", "noon").await;
     old.run_cli("backup create").await;
@@ -139,7 +141,7 @@ async fn keys_are_rotated_and_a_mass_deletion_is_undone() {
         ranges.iter().all(|range| range.first_revision >= first),
         "{ranges:?}"
     );
-    refused(&site.operator, "backup keys --revision 1", "AGE_SECRET_KEY").await;
+    assert_refused(&site.operator, "backup keys --revision 1", "AGE_SECRET_KEY").await;
     fs::write(
         &credentials,
         format!("AGE_SECRET_KEY={KEY}\nAGE_SECRET_KEY={OTHER_KEY}"),
@@ -169,7 +171,7 @@ async fn keys_are_rotated_and_a_mass_deletion_is_undone() {
 
     let file = site.service.root().join("a.db");
     let dry_run = format!("restore {} --dry-run", file.display());
-    refused(&site.operator, &dry_run, "cannot read").await;
+    assert_refused(&site.operator, &dry_run, "cannot read").await;
     site.run_cli(&format!("snapshot save {}", file.display()))
         .await;
     assert!(site.run_cli(&dry_run).await.contains("has 2 keys"));
@@ -177,5 +179,5 @@ async fn keys_are_rotated_and_a_mass_deletion_is_undone() {
         json(&site.operator, &format!("backup import {}", file.display())).await;
     assert!(import.content.unwrap().revision > last);
     fs::write(&file, &fs::read(&file).unwrap()[..10_000]).unwrap();
-    refused(&site.operator, &dry_run, "incomplete").await;
+    assert_refused(&site.operator, &dry_run, "incomplete").await;
 }

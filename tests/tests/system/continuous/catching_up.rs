@@ -10,7 +10,7 @@ use etcd_keys::{Database, ReadFilter, Scratch};
 use futures_util::{StreamExt, stream};
 
 use super::{ContinuousBackupSite, KEY};
-use crate::keys::{refused, retry_until_ok};
+use crate::keys::{assert_refused, retry_until_ok};
 
 const DAY_SECONDS: i64 = 86_400;
 
@@ -110,7 +110,7 @@ async fn leases_keep_their_ttls_and_a_missing_one_is_reported() {
         .run_cli(&format!("restore --revision {last} --dry-run"))
         .await;
     assert!(preview.contains("no recorded TTL (6000)"), "{preview}");
-    refused(
+    assert_refused(
         &site.operator,
         "backup verify latest",
         "TTLs of 6000 leases",

@@ -17,7 +17,7 @@ use super::InjectionTime;
 use super::hosts::{LoopDisk, Site};
 
 const ROOT_PASSWORD: &str = "only-for-this-test";
-const CA_IS_VALID_FOR: Duration = Duration::from_secs(60);
+const CA_VALIDITY: Duration = Duration::from_secs(60);
 pub(super) const DROP_PEER_TRAFFIC: &str = "tcp dport 2380 drop; tcp sport 2380 drop";
 const DROP_LARGE_PEER_PACKETS: &str =
     "meta length > 1000 tcp dport 2380 drop; meta length > 1000 tcp sport 2380 drop";
@@ -156,7 +156,7 @@ impl Fault {
 
     /// How long the status may still report the fault after its repair. The time counts from when
     /// the members accept writes again, because TCP and the executor back off until then.
-    pub(super) fn clears_within(self) -> Duration {
+    pub(super) fn clear_timeout(self) -> Duration {
         match self {
             // The agent waits up to 60 s before it registers again, and is reported as faulty for
             // another 45 s.
@@ -190,7 +190,7 @@ impl Fault {
                     .set_option("etcd", "reclaim_history", json!(false))
             }
             Fault::CaExpires => {
-                let ca = write_ca(site, CA_IS_VALID_FOR);
+                let ca = write_ca(site, CA_VALIDITY);
                 site.service.set_option("etcd", "tls_enabled", json!(true));
                 site.service.set_option(
                     "etcd",
@@ -233,7 +233,7 @@ impl Fault {
 
     /// Injects the fault, and returns the agents whose members it may keep from serving.
     pub(super) async fn inject(self, site: &mut Site) -> Vec<usize> {
-        let (victim, all_agents) = (site.agents[1], 0..site.addresses.len());
+        let (victim, all_agents) = (site.member_agents[1], 0..site.addresses.len());
         let status = site.service.status().await.unwrap();
         let member_id = |name| pod(&status, name).unwrap().member_id.clone().unwrap();
         match self {
@@ -242,7 +242,7 @@ impl Fault {
             }
             Fault::RackIsLost => {
                 site.service.cluster.master().kill(Signal::STOP).unwrap();
-                for agent in all_agents.filter(|agent| *agent != site.agents[0]) {
+                for agent in all_agents.filter(|agent| *agent != site.member_agents[0]) {
                     site.service.cluster.agents()[agent].host_reboot().unwrap();
                 }
             }
@@ -272,7 +272,7 @@ impl Fault {
                     .modified()
                     .unwrap();
                 tokio::time::sleep(
-                    CA_IS_VALID_FOR.saturating_sub(written.elapsed().unwrap()),
+                    CA_VALIDITY.saturating_sub(written.elapsed().unwrap()),
                 )
                 .await;
             }
@@ -299,7 +299,7 @@ impl Fault {
                 write(&status, 5_500, 10).await;
                 let spare = all_agents
                     .into_iter()
-                    .find(|agent| !site.agents.contains(agent))
+                    .find(|agent| !site.member_agents.contains(agent))
                     .unwrap();
                 site.add_input_rule(spare, DROP_LARGE_PEER_PACKETS);
                 site.shell.run("dcos-etcd pod replace etcd-1 --elsewhere");
@@ -345,7 +345,7 @@ impl Fault {
                 fs::write(site.service.root().join("server.key"), key).unwrap();
             }
             Fault::CertificateOfAnotherHost => {
-                issue_server_certificate(site, &[site.addresses[site.agents[0]]])
+                issue_server_certificate(site, &[site.addresses[site.member_agents[0]]])
             }
             Fault::DatabaseIsFull => write(&status, 90, 1 << 20).await,
             Fault::AgentIsSuspended => {
@@ -365,7 +365,9 @@ impl Fault {
                     &format!("ip saddr {master} tcp dport {port} reject with tcp reset"),
                 );
             }
-            Fault::ConnectionIsMisled => site.redirect_scheduler(victim, site.agents[0]),
+            Fault::ConnectionIsMisled => {
+                site.redirect_scheduler(victim, site.member_agents[0])
+            }
         }
         vec![victim]
     }
@@ -373,7 +375,7 @@ impl Fault {
     /// Keeps the fault going, by killing a crash-looping member again. Called before each sample.
     pub(super) fn sustain(self, site: &mut Site) {
         if self == Fault::CrashLoop
-            && let Ok(etcd) = site.service.process_on("etcd", site.agents[1])
+            && let Ok(etcd) = site.service.process_on("etcd", site.member_agents[1])
         {
             let process = fs::metadata(format!("/proc/{}", etcd.as_raw_nonzero()));
             let age = process
@@ -388,7 +390,7 @@ impl Fault {
     /// Repairs only the host: its firewall, disk and suspended processes. Used instead of `repair`
     /// once the member has been replaced, because the member's processes and files may be gone.
     pub(super) fn repair_host(self, site: &mut Site) {
-        let victim = site.agents[1];
+        let victim = site.member_agents[1];
         site.remove_filters();
         if self == Fault::DiskHangs {
             assert!(site.disks[victim].set_frozen(false));
@@ -397,7 +399,7 @@ impl Fault {
     }
 
     pub(super) async fn repair(self, site: &mut Site) {
-        let victim = site.agents[1];
+        let victim = site.member_agents[1];
         site.remove_filters();
         match self {
             Fault::RackIsLost => {
@@ -521,7 +523,7 @@ fn etcdctl_line(site: &Site) -> String {
     let flags = site.tls_flags.as_deref().unwrap_or_default().join(" ");
     format!(
         "etcdctl --endpoints=https://{}:2379 {flags}",
-        site.addresses[site.agents[0]]
+        site.addresses[site.member_agents[0]]
     )
 }
 

@@ -33,7 +33,7 @@ pub(super) struct Site {
     /// The TLS flags for etcdctl, or `None` if the members serve plain HTTP.
     pub(super) tls_flags: Option<Vec<String>>,
     /// The agents of `etcd-0`, `etcd-1` and `etcd-2` after the deployment.
-    pub(super) agents: Vec<usize>,
+    pub(super) member_agents: Vec<usize>,
     /// Whether `service.replace_after` is on.
     pub(super) has_replace_after: bool,
 }
@@ -59,7 +59,7 @@ impl Site {
             shell: Shell::for_service(&service, ""),
             service,
             tls_flags: None,
-            agents: Vec::new(),
+            member_agents: Vec::new(),
             has_replace_after,
         };
         if has_replace_after {
@@ -77,7 +77,7 @@ impl Site {
             .wait_for("the verdict is healthy", is_healthy)
             .await
             .unwrap();
-        site.agents = site.service.hosts_of(&status);
+        site.member_agents = site.service.hosts_of(&status);
         site
     }
 
@@ -127,7 +127,7 @@ impl Site {
     pub(super) async fn run_etcdctl(&self, arguments: &[&str]) {
         for _ in 0..60 {
             let output = self
-                .etcdctl(self.agents[0])
+                .etcdctl(self.member_agents[0])
                 .args(arguments)
                 .output()
                 .await

@@ -15,9 +15,9 @@ use super::hosts::Site;
 use super::sample;
 
 /// The time limit for the recovery, which allows for a failed restart followed by a replacement.
-const ENDS_WITHIN: Duration = Duration::from_secs(420);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(420);
 /// How long the simulated operator waits after a command before running the next one.
-const PATIENCE: Duration = Duration::from_secs(40);
+const COMMAND_INTERVAL: Duration = Duration::from_secs(40);
 
 /// Returns the commands that `status` advises as the next step, in order, without those that only
 /// display information.
@@ -48,12 +48,12 @@ async fn run(fault: Fault) {
         let latest = sample(&site, None).await;
         if !commands_run.is_empty()
             && latest.status.verdict == Verdict::Healthy
-            && latest.after.len() == 3
+            && latest.writable_after.len() == 3
         {
             break latest.status;
         }
         assert!(
-            injected_at.elapsed() < ENDS_WITHIN,
+            injected_at.elapsed() < RECOVERY_TIMEOUT,
             "not ended by {commands_run:?}: {}",
             latest.describe()
         );
@@ -66,7 +66,7 @@ async fn run(fault: Fault) {
         {
             assert!(!commands.concat().contains("pod replace"), "{commands:?}");
             commands.clear();
-            if injected_at.elapsed() > 2 * PATIENCE {
+            if injected_at.elapsed() > 2 * COMMAND_INTERVAL {
                 commands.push("dcos-etcd pod replace etcd-1".to_owned());
             }
         }
@@ -78,7 +78,7 @@ async fn run(fault: Fault) {
             println!("{}", site.shell.run("dcos-etcd status"));
             site.shell.run(&command);
             commands_run.insert(command);
-            next_command_at = Instant::now() + PATIENCE;
+            next_command_at = Instant::now() + COMMAND_INTERVAL;
         }
     };
     assert_eq!(

@@ -18,7 +18,7 @@ pub(super) const REPLACE_AFTER: Duration = Duration::from_secs(60);
 /// How long after a fault a member that is down must be replaced or its delay explained. The
 /// `replace_after` timer starts only when the member is seen to be missing, and peers take 30 s to
 /// notice a frozen member.
-pub(super) const DECIDED_WITHIN: Duration = Duration::from_secs(120);
+pub(super) const DECISION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How late the observer may learn of a successful write: up to one sample, which takes longer on a
 /// busy machine.
@@ -60,7 +60,7 @@ impl MemberWatch {
             Member {
                 id: pod(&status, &name).unwrap().member_id.clone(),
                 name,
-                agent: site.agents[*index],
+                agent: site.member_agents[*index],
                 last_write: Instant::now(),
                 is_replaced: false,
             }
@@ -91,9 +91,9 @@ impl MemberWatch {
                         && silent_for + OBSERVER_LAG >= REPLACE_AFTER,
                     "{} is replaced {silent_for:?} after a write: {}",
                     member.name,
-                    report(site)
+                    status_and_events(site)
                 );
-            } else if sample.after.contains(&member.agent) {
+            } else if sample.writable_after.contains(&member.agent) {
                 member.last_write = Instant::now();
                 assert!(
                     !(self.fault.only_breaks_connections()
@@ -106,13 +106,13 @@ impl MemberWatch {
         }
     }
 
-    /// Asserts that after [`DECIDED_WITHIN`] each member that is down has been replaced, or that
+    /// Asserts that after [`DECISION_TIMEOUT`] each member that is down has been replaced, or that
     /// `status` explains why not.
     pub(super) fn assert_decided(&self, site: &Site, sample: &Sample) {
         // A replacement that was already in progress has taken the only spare agent.
         let may_lack_agent = self.injection_time == InjectionTime::DuringReplacement;
         for member in self.members.iter().filter(|member| !member.is_replaced) {
-            let is_down = member.last_write.elapsed() + OBSERVER_LAG >= DECIDED_WITHIN;
+            let is_down = member.last_write.elapsed() + OBSERVER_LAG >= DECISION_TIMEOUT;
             let pod_status = pod(&sample.status, &member.name).unwrap();
             if !is_down || self.fault.refuses_observer() && pod_status.healthy {
                 continue;
@@ -123,13 +123,13 @@ impl MemberWatch {
                 is_explained && (may_lack_agent || !self.fault.takes_one_member_down()),
                 "{} is not replaced: {}",
                 member.name,
-                report(site)
+                status_and_events(site)
             );
         }
     }
 }
 
-fn report(site: &Site) -> String {
+fn status_and_events(site: &Site) -> String {
     site.shell.run("dcos-etcd status; dcos-etcd events")
 }
 

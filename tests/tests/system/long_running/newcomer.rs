@@ -13,7 +13,7 @@ struct Shell {
     machine: Machine,
     /// The lines that have defined variables or functions so far. They are run again before each
     /// command.
-    set: String,
+    definitions: String,
 }
 
 fn read_doc(name: &str) -> String {
@@ -28,7 +28,7 @@ impl Shell {
             read_doc(doc_path).contains(line),
             "{doc_path} does not have {line}"
         );
-        self.set += &format!("{line}\n");
+        self.definitions += &format!("{line}\n");
     }
 
     #[track_caller]
@@ -47,7 +47,7 @@ impl Shell {
         let wrong_url = format!("{}/other", self.machine.variable("DCOS_URL").unwrap());
         let output = Command::new("timeout")
             .arg((3 * PATIENCE).as_secs().to_string())
-            .args(["bash", "-ec", &format!("{}{line}", self.set)])
+            .args(["bash", "-ec", &format!("{}{line}", self.definitions)])
             .current_dir(self.machine.root().join("home"))
             .env_clear()
             .env("PATH", "/usr/bin:/bin")
@@ -81,7 +81,7 @@ fn the_first_hour() {
     fs::copy(machine.root().join("env"), home.join(".local/env")).unwrap();
     let mut shell = Shell {
         machine,
-        set: String::new(),
+        definitions: String::new(),
     };
     shell.define("README.md", ". .local/env");
     shell.run_documented("README.md", "dcos-etcd status", "of 3 voters healthy");

@@ -26,7 +26,7 @@ impl Debian {
     fn new(release: &str, packages: &[&str], directory: PathBuf) -> Self {
         let cache = etcd_local::cache_directory().unwrap();
         let progress = |step: &str| eprintln!("{step}");
-        etcd_local::setup::debian::root_of(
+        etcd_local::setup::debian::create_custom_root_fs(
             release, packages, &cache, &directory, &progress,
         )
         .unwrap();
@@ -97,7 +97,7 @@ impl Debian {
     }
 
     /// Starts the scheduler with the command line and the user of its systemd unit.
-    fn start(&self) -> Running {
+    fn start(&self) -> SchedulerProcess {
         let unit = self.0.join("usr/lib/systemd/system/etcd-mesos.service");
         let unit = fs::read_to_string(unit).unwrap();
         let value = |name: &str| {
@@ -107,7 +107,7 @@ impl Debian {
         let words: Vec<&str> = value("ExecStart=").split(' ').collect();
         let mut command = self.command(value("User="), &words);
         command.stdout(Stdio::null()).stderr(Stdio::null());
-        Running(command.spawn().unwrap())
+        SchedulerProcess(command.spawn().unwrap())
     }
 
     fn cli(&self, url: &str, arguments: &[&str]) -> Output {
@@ -130,9 +130,9 @@ impl Debian {
 }
 
 /// The scheduler's process. It is killed when it is dropped.
-struct Running(Child);
+struct SchedulerProcess(Child);
 
-impl Running {
+impl SchedulerProcess {
     /// Stops the scheduler with SIGTERM, as systemd does, and asserts that it exits successfully.
     fn stop(mut self) {
         kill_process(Pid::from_child(&self.0), Signal::TERM).unwrap();
@@ -140,7 +140,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for SchedulerProcess {
     fn drop(&mut self) {
         // Errors are ignored, because the process has usually exited already.
         let _ = self.0.kill();
@@ -150,18 +150,18 @@ impl Drop for Running {
 
 /// A service that was installed from the packages of the previous release, with options from both
 /// its options file and `update start`.
-struct Installed {
-    scheduler: Option<Running>,
+struct InstalledService {
+    scheduler: Option<SchedulerProcess>,
     debian: Debian,
     url: String,
     status: ServiceStatus,
     _cluster: LocalCluster,
 }
 
-impl Installed {
+impl InstalledService {
     /// Installs and starts the service. `previous` is the directory with the binaries to package as
     /// the previous release.
-    async fn with(previous: &Path) -> Self {
+    async fn from_previous_binaries(previous: &Path) -> Self {
         admission::wait_for_cpu_capacity();
         let cluster = LocalCluster::start(ClusterOptions::with_agents(3))
             .await
@@ -183,7 +183,7 @@ impl Installed {
         fs::write(debian.0.join("tmp/set.json"), updated_options().to_string()).unwrap();
         let changed = debian.cli(&url, &["update", "start", "--options=/tmp/set.json"]);
         assert!(changed.status.success(), "{changed:?}");
-        Installed {
+        InstalledService {
             scheduler,
             debian,
             url,
@@ -216,7 +216,9 @@ fn updated_options() -> Value {
 /// Both package versions have the binaries of this build, so no member restarts.
 #[tokio::test]
 async fn installed_started_upgraded_and_removed() {
-    let mut installed = Installed::with(&programs::own_directory().unwrap()).await;
+    let mut installed =
+        InstalledService::from_previous_binaries(&programs::own_directory().unwrap())
+            .await;
     let after = installed.upgrade().await;
     assert_eq!(task_ids(&after), task_ids(&installed.status));
 
@@ -241,7 +243,7 @@ async fn installed_started_upgraded_and_removed() {
 #[tokio::test]
 async fn from_the_previous_release() {
     let [previous, _] = previous_release::programs();
-    let mut installed = Installed::with(&previous).await;
+    let mut installed = InstalledService::from_previous_binaries(&previous).await;
     let tasks = task_ids(&installed.status);
     let witness = Witness::start(&installed.status).await.unwrap();
     let after = installed.upgrade().await;
@@ -267,7 +269,11 @@ async fn those_of_make_dist_resolve_names_on_debian_13() {
     );
     for package in ["etcd-mesos", "dcos-etcd"] {
         let name = format!("{package}_{}_amd64.deb", VERSIONS[1]);
-        fs::copy(crate::dist::file(&name), debian.0.join("tmp").join(name)).unwrap();
+        fs::copy(
+            crate::dist::verified_release_file(&name),
+            debian.0.join("tmp").join(name),
+        )
+        .unwrap();
     }
     debian.install(VERSIONS[1]);
     debian.succeed(&["grep", "myhostname", "/etc/nsswitch.conf"]);

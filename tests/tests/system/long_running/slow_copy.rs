@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 
 /// How long the transfer is throttled. It exceeds the 300 s after which a learner without progress
 /// is replaced.
-const SLOW_FOR: Duration = Duration::from_secs(315);
+const THROTTLE_DURATION: Duration = Duration::from_secs(315);
 
 #[tokio::test]
 async fn it_is_not_begun_anew() {
@@ -46,7 +46,9 @@ async fn it_is_not_begun_anew() {
         service.root().to_owned(),
     );
     let host = before.pods[0].address.as_ref().unwrap().parse().unwrap();
-    network.limit_peers(host, Some(200_000), &root).unwrap();
+    network
+        .limit_peer_bandwidth(host, Some(200_000), &root)
+        .unwrap();
     service
         .command_line()
         .unwrap()
@@ -60,7 +62,7 @@ async fn it_is_not_begun_anew() {
         .unwrap();
     let (learner, started) = (&copying.pods[0].member_id, Instant::now());
     // Wait in two halves, since a single `wait_for` times out after 300 s.
-    for until in [SLOW_FOR / 2, SLOW_FOR] {
+    for until in [THROTTLE_DURATION / 2, THROTTLE_DURATION] {
         let is_over =
             |status: &ServiceStatus| !is_learner(status) || started.elapsed() > until;
         let status = service.wait_for("time has passed", is_over).await.unwrap();
@@ -71,7 +73,7 @@ async fn it_is_not_begun_anew() {
         );
     }
 
-    network.limit_peers(host, None, &root).unwrap();
+    network.limit_peer_bandwidth(host, None, &root).unwrap();
     let is_done = |status: &ServiceStatus| is_healthy(status) && status.pods.len() == 1;
     let after = service.wait_for("it is replaced", is_done).await.unwrap();
     assert_eq!(after.pods[0].member_id, *learner);

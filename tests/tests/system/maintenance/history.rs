@@ -12,10 +12,10 @@ use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 /// The smallest `etcd.quota` that is allowed, in bytes.
-const QUOTA: u32 = 16 << 20;
+const QUOTA_BYTES: u32 = 16 << 20;
 
 /// The bytes that the database needs for one revision of a key, in addition to the value.
-const OVERHEAD: u32 = 100;
+const REVISION_OVERHEAD_BYTES: u32 = 100;
 
 /// The key whose write ends the task that `watch` starts.
 const LAST_KEY: &str = "history/last";
@@ -23,7 +23,7 @@ const LAST_KEY: &str = "history/last";
 async fn start(members: u8) -> (Service, ServiceStatus, Client) {
     let mut service = Service::on_agents(members).await.unwrap();
     service.set_option("node", "count", json!(members));
-    service.set_option("etcd", "quota", json!(QUOTA >> 20));
+    service.set_option("etcd", "quota", json!(QUOTA_BYTES >> 20));
     service.start_scheduler(None).unwrap();
     let status = service.wait_until_healthy().await.unwrap();
     let client = etcd::client(&status).await.unwrap();
@@ -111,7 +111,7 @@ async fn wait_until_writable(service: &mut Service, client: &mut Client) {
 async fn write_ten_quotas(members: u8, keys: u32, value_bytes: u32) {
     let (mut service, before, mut client) = start(members).await;
     let watch = watch(&mut client).await;
-    let per_quota = QUOTA / (keys * (value_bytes + OVERHEAD));
+    let per_quota = QUOTA_BYTES / (keys * (value_bytes + REVISION_OVERHEAD_BYTES));
     let mut pace = interval(Duration::from_secs(60) / per_quota);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for number in 0..10 * per_quota {

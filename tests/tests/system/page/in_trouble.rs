@@ -21,7 +21,7 @@ const VIEWPORTS: [(&str, u32, u32); 4] = [
 
 /// A script that returns the first line of text below the headline, by its position on the screen.
 /// It also returns whether the banner around both is red, and the banner's buttons.
-const BELOW_THE_HEADLINE: &str = "
+const READ_BANNER_SCRIPT: &str = "
     const headline = document.querySelector('h1');
     const top = (part) => part.getBoundingClientRect().top;
     const below = [...document.querySelectorAll('main :is(p, li, h2)')]
@@ -73,7 +73,7 @@ async fn wait_for_next_step(
             let expected = json!({"text": line, "is_red": is_red, "buttons": buttons});
             // The script fails while the browser is between two documents, and the loop then tries
             // again.
-            let banner = browser.run(BELOW_THE_HEADLINE).await.unwrap_or(Value::Null);
+            let banner = browser.run(READ_BANNER_SCRIPT).await.unwrap_or(Value::Null);
             if line.starts_with("Next step: ")
                 && line.contains(advice)
                 && banner == expected

@@ -23,7 +23,8 @@ fn load_duration() -> Duration {
 async fn the_charts_show_the_load_of_a_cluster_with_mtls() {
     let mut site =
         Site::start(4, Isolation::Posix, &programs::etcd_directory().unwrap()).await;
-    let mut client = connect(&site.settled().await, &site.issue_certificate()).await;
+    let mut client =
+        connect(&site.wait_until_settled().await, &site.issue_certificate()).await;
     let started = Instant::now();
     let writer = tokio::spawn(async move {
         while started.elapsed() < load_duration() + PATIENCE {

@@ -162,7 +162,7 @@ impl Site {
     }
 
     /// Waits until all members are healthy and no plan has work.
-    pub(crate) async fn settled(&mut self) -> ServiceStatus {
+    pub(crate) async fn wait_until_settled(&mut self) -> ServiceStatus {
         let active = wait_for_active_scheduler(&mut self.schedulers, PATIENCE).await;
         self.schedulers[active]
             .wait_for("all is done", is_well)

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::*;
 
-const RECOVERY: &str = include_str!("../../../../docs/recovery/scheduler-loss.md");
+const RECOVERY_GUIDE: &str = include_str!("../../../../docs/recovery/scheduler-loss.md");
 
 impl Site {
     /// Adds a host that survives the disasters. It has the load balancer, the application's
@@ -20,18 +20,18 @@ impl Site {
             .args([first.path("/root"), client.path("/root")])
             .status();
         assert!(copied.unwrap().success());
-        client.run(&self.block(INSTALLATION, "apt install"));
+        client.run(&self.block(INSTALLATION_GUIDE, "apt install"));
 
         // This option and the CAs exist only in ZooKeeper and not in the copied files, so the
         // recovery has to get them from the backup store.
-        self.run_manual_block(APPLICATIONS, "etcd.tls_extra_names");
+        self.run_manual_block(CONNECT_GUIDE, "etcd.tls_extra_names");
         first.run(&format!("echo read:{READ_TOKEN} >>/etc/etcd-mesos/tokens"));
         first.wait_for("dcos-etcd doctor --json | grep kept_files_outdated");
-        self.run_manual_block(RECOVERY, "state kept");
+        self.run_manual_block(RECOVERY_GUIDE, "state kept");
         first.run("! dcos-etcd doctor --json | grep kept_files_outdated");
 
         client.run("cp etcd-mesos/api-ca.crt /etc/etcd-mesos/");
-        client.run(&self.block(APPLICATIONS, "etcd-balancer"));
+        client.run(&self.block(CONNECT_GUIDE, "etcd-balancer"));
         client.run(&format!("export ETCDCTL_{{ENDPOINTS=https://{}:23790,CERT=app/app.crt,KEY=app/app.key}}", client.address));
         self.assert_clients_work(&client);
         client
@@ -86,7 +86,7 @@ impl Site {
 
     fn recover(&self, blocks: &[&str]) {
         let commands =
-            Vec::from_iter(blocks.iter().map(|words| self.block(RECOVERY, words)))
+            Vec::from_iter(blocks.iter().map(|words| self.block(RECOVERY_GUIDE, words)))
                 .join("\n");
         assert!(
             commands.lines().count() <= 8 && !commands.contains(['&', ';']),

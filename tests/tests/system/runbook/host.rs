@@ -11,7 +11,7 @@ use etcd_local::cluster::LocalCluster;
 use etcd_tests::programs;
 use etcd_tests::scheduler::{LOOK_AGAIN, PATIENCE};
 
-const BOOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/systemd/boot");
+const BOOT_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/systemd/boot");
 const PACKAGES: [&str; 7] = [
     "systemd",
     "openssh-server",
@@ -39,7 +39,7 @@ impl Host {
         network.add_host(address, cluster.root()).unwrap();
         let root = cluster.root().join(format!("host-{number}"));
         let cache = etcd_local::cache_directory().unwrap();
-        etcd_local::setup::debian::root_of(
+        etcd_local::setup::debian::create_custom_root_fs(
             "bookworm",
             &PACKAGES,
             &cache,
@@ -57,7 +57,7 @@ impl Host {
         let unshare = Command::new(programs::own_program("etcd-local").unwrap())
             .args(["guard", "--die-with", &std::process::id().to_string(), "--"])
             .args(network.enter(address))
-            .arg(BOOT)
+            .arg(BOOT_SCRIPT)
             .args([&root, &cgroup])
             .stdin(Stdio::null())
             .spawn()

@@ -4,7 +4,7 @@ use etcd_local::cluster::{self, ClusterOptions};
 use etcd_tests::Service;
 
 use super::host::Host;
-use super::{INSTALLATION, prepare_packages, shell_block};
+use super::{INSTALLATION_GUIDE, prepare_packages, shell_block};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn it_takes_four_commands_and_admits_no_client_without_credentials() {
@@ -15,7 +15,7 @@ async fn it_takes_four_commands_and_admits_no_client_without_credentials() {
     prepare_packages(&host);
     let masters = format!("{} --set node.mem=512", service.cluster.master_address());
     let block = |words: &str| {
-        shell_block(INSTALLATION, words)
+        shell_block(INSTALLATION_GUIDE, words)
             .replace("10.0.1.1:5050", &masters)
             .replace("10.0.0.1", &host.address.to_string())
     };

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use super::*;
 
-const NAMED_WITHIN: Duration = Duration::from_secs(30);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
 struct Site {
     service: Service,
     shell: Shell,
-    named: BTreeSet<String>,
+    reported_permissions: BTreeSet<String>,
 }
 
 impl Site {
@@ -53,29 +53,29 @@ impl Site {
         self.service.start_scheduler(None).unwrap();
     }
 
-    fn assert_named(&mut self, command: &str, permission: &str) {
+    fn assert_reports_permission(&mut self, command: &str, permission: &str) {
         let started = Instant::now();
         let output = self
             .shell
             .wait_for(&format!("dcos-etcd {command} 2>&1"), |output| {
-                output.contains(permission) || started.elapsed() > NAMED_WITHIN
+                output.contains(permission) || started.elapsed() > REPORT_TIMEOUT
             });
         println!("{output}");
         assert!(output.contains(permission), "{permission}: {output}");
         assert!(output.lines().all(|line| line.len() < 1000), "{output}");
-        self.named.insert(permission.to_owned());
+        self.reported_permissions.insert(permission.to_owned());
     }
 
     async fn deploy(&mut self) {
         // The shipped ACLs do not allow the default value of `service.user`.
         self.service.remove_option("service", "user");
         self.restart_scheduler();
-        self.assert_named("status", "view_frameworks");
+        self.assert_reports_permission("status", "view_frameworks");
         self.service.set_option("service", "user", json!("nobody"));
 
         self.deny_on_master(&["register_frameworks"]).await;
         self.restart_scheduler();
-        self.assert_named("status", "register_frameworks");
+        self.assert_reports_permission("status", "register_frameworks");
         for permission in [
             "view_roles",
             "view_frameworks",
@@ -84,7 +84,7 @@ impl Site {
             "run_tasks",
         ] {
             self.deny_on_master(&[permission]).await;
-            self.assert_named("status", permission);
+            self.assert_reports_permission("status", permission);
         }
         self.deny_on_master(&[]).await;
         self.shell.healthy(1);
@@ -97,7 +97,7 @@ impl Site {
         for permission in ["view_tasks", "view_executors"] {
             self.deny_on_master(&[permission]).await;
             self.restart_scheduler();
-            self.assert_named("status", permission);
+            self.assert_reports_permission("status", permission);
         }
         self.deny_on_master(&[]).await;
         assert_eq!(task_ids(&self.shell.healthy(1)), before);
@@ -106,10 +106,10 @@ impl Site {
     async fn use_agents(&mut self) {
         self.deny_on_agents(&["access_sandboxes", "run_tasks"])
             .await;
-        self.assert_named("logs etcd-0", "access_sandboxes");
+        self.assert_reports_permission("logs etcd-0", "access_sandboxes");
         self.shell.healthy(1);
         self.shell.run("dcos-etcd pod restart etcd-0");
-        self.assert_named("status", "run_tasks");
+        self.assert_reports_permission("status", "run_tasks");
         self.deny_on_agents(&[]).await;
         self.shell.healthy(1);
         self.shell.run("dcos-etcd logs etcd-0");
@@ -119,7 +119,7 @@ impl Site {
         self.deny_on_master(&["resize_volumes"]).await;
         self.shell.healthy(1);
         self.shell.run("dcos-etcd update start --set node.disk=777");
-        self.assert_named("status", "resize_volumes");
+        self.assert_reports_permission("status", "resize_volumes");
         self.deny_on_master(&[]).await;
         // If the scheduler has given up on the resize, it has already restarted the member for it,
         // so it tries again only when the operator asks.
@@ -141,23 +141,23 @@ impl Site {
         self.deny_on_master(&["get_maintenance_schedules"]).await;
         self.shell.healthy(1);
         let address = schedule_maintenance(&mut self.service).await;
-        self.assert_named("status", "get_maintenance_schedules");
+        self.assert_reports_permission("status", "get_maintenance_schedules");
         assert!(
             !maintenance_status(&mut self.service)
                 .await
                 .contains("ACCEPT")
         );
         self.deny_on_master(&[]).await;
-        wait_until_left(&mut self.service, address).await;
+        wait_until_member_moved(&mut self.service, address).await;
     }
 
     async fn uninstall(&mut self) {
         self.deny_on_master(&["destroy_volumes"]).await;
         self.shell.healthy(1);
         self.shell.run("dcos-etcd uninstall etcd");
-        self.assert_named("status", "destroy_volumes");
+        self.assert_reports_permission("status", "destroy_volumes");
         self.deny_on_master(&["unreserve_resources"]).await;
-        self.assert_named("status", "unreserve_resources");
+        self.assert_reports_permission("status", "unreserve_resources");
         self.deny_on_master(&[]).await;
         wait_until_uninstalled(&mut self.service).await;
     }
@@ -166,12 +166,12 @@ impl Site {
 #[tokio::test]
 async fn each_one_is_named_while_it_is_missing() {
     let (mut service, shell) =
-        secured(ClusterOptions::with_agents(2), MesosTls::Off).await;
+        start_secured_mesos(ClusterOptions::with_agents(2), MesosTls::Off).await;
     service.set_option("node", "count", json!(1));
     let mut site = Site {
         service,
         shell,
-        named: BTreeSet::from(["permissive".to_owned()]),
+        reported_permissions: BTreeSet::from(["permissive".to_owned()]),
     };
     site.deploy().await;
     site.use_agents().await;
@@ -188,7 +188,7 @@ async fn each_one_is_named_while_it_is_missing() {
         .into_iter()
         .flat_map(|acls| serde_json::from_str::<serde_json::Map<_, _>>(acls).unwrap());
     assert_eq!(
-        site.named,
+        site.reported_permissions,
         shipped.map(|(permission, _)| permission).collect()
     );
 }

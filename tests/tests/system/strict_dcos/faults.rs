@@ -14,7 +14,7 @@ fn one_member(options: &Value) -> Value {
     merged(json!({"node": {"count": 1}}), options)
 }
 
-pub(super) fn deployed(name: &str, options: &Value) -> (StrictDcos, Shell) {
+pub(super) fn deploy_one_member(name: &str, options: &Value) -> (StrictDcos, Shell) {
     let cluster = StrictDcos::start(name, 1);
     let shell = Shell::new(&cluster.machine);
     shell.install(&one_member(options));
@@ -129,7 +129,7 @@ fn refused_options_can_be_uninstalled_or_repaired() {
 
 #[test]
 fn an_uninstall_that_cannot_identify_its_service_destroys_nothing() {
-    let (cluster, shell) = deployed("etcd-strict-identity", &json!({}));
+    let (cluster, shell) = deploy_one_member("etcd-strict-identity", &json!({}));
     shell.run("etcdctl put key kept");
     shell.wait_for_marathon_deployments();
     shell.update_through_cosmos(&json!({"service": {"role": "*"}}));
@@ -157,7 +157,7 @@ fn an_uninstall_that_cannot_identify_its_service_destroys_nothing() {
 
 #[test]
 fn a_second_update_is_applied_or_else_not_complete() {
-    let (_cluster, shell) = deployed("etcd-strict-updates", &json!({}));
+    let (_cluster, shell) = deploy_one_member("etcd-strict-updates", &json!({}));
     shell.wait_for_marathon_deployments();
     for count in [12, 13] {
         shell.run(&format!(
@@ -219,7 +219,7 @@ fn another_zookeeper_path_is_refused_and_can_be_set_back() {
 
 #[test]
 fn a_second_app_never_speaks_for_the_service() {
-    let (_cluster, shell) = deployed("etcd-strict-second-app", &json!({}));
+    let (_cluster, shell) = deploy_one_member("etcd-strict-second-app", &json!({}));
     let before = shell.status();
     let media_type = |kind, version| {
         format!(
@@ -243,7 +243,7 @@ fn a_second_app_never_speaks_for_the_service() {
 
 #[test]
 fn the_backup_store_is_only_removed_by_name() {
-    let (_cluster, shell) = deployed("etcd-strict-protections", &json!({}));
+    let (_cluster, shell) = deploy_one_member("etcd-strict-protections", &json!({}));
     shell.run("mkdir -m 777 store");
     let store = format!("file://{}/store", shell.0.display());
     let set_store = format!("dcos-etcd update start --set backup.store={store} --wait");
@@ -276,7 +276,7 @@ fn the_backup_store_is_only_removed_by_name() {
 
 #[test]
 fn zookeeper_credentials_from_a_url_close_the_state() {
-    let (cluster, shell) = deployed("etcd-strict-credentials", &json!({}));
+    let (cluster, shell) = deploy_one_member("etcd-strict-credentials", &json!({}));
     let before = shell.status();
     let doctor = || shell.run("dcos-etcd doctor --json || true");
     let read_state = || {

@@ -8,7 +8,7 @@ use super::StrictDcos;
 use crate::previous_release::{self, VERSIONS};
 use crate::shell::Shell;
 
-fn render(version: &str, options_file: &str) -> String {
+fn render_app_command(version: &str, options_file: &str) -> String {
     format!(
         "dcos package describe etcd --package-version={version} --app --render --options={options_file} >app.json"
     )
@@ -43,7 +43,7 @@ fn a_forced_update_of_the_app_leads_back_or_on() {
 
     for version in [previous_version, current_version] {
         shell.wait_for_marathon_deployments();
-        shell.run(&render(current_version, "refused.json"));
+        shell.run(&render_app_command(current_version, "refused.json"));
         shell.run("dcos marathon app update /etcd <app.json");
         shell.wait_for_app(|app| {
             app.get("lastTaskFailure")
@@ -51,7 +51,7 @@ fn a_forced_update_of_the_app_leads_back_or_on() {
         });
         shell.run("grep 'the upgrade is refused' .local/services/etcd/scheduler.log");
 
-        shell.run(&render(version, "before-upgrade.json"));
+        shell.run(&render_app_command(version, "before-upgrade.json"));
         let unforced = shell.output("dcos marathon app update /etcd <app.json");
         assert!(!unforced.status.success(), "{unforced:?}");
         shell.run("dcos marathon app update --force /etcd <app.json");

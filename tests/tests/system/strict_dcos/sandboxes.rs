@@ -8,7 +8,7 @@ use etcd_api::backups::{Backup, BackupOverview, BackupState, PinReason};
 use serde_json::json;
 
 use super::StrictDcos;
-use super::faults::{assert_contains, deployed};
+use super::faults::{assert_contains, deploy_one_member};
 use crate::previous_release::{self, VERSIONS};
 use crate::shell::Shell;
 
@@ -55,7 +55,7 @@ fn is_in_current_store(overview: &BackupOverview, id: &str) -> bool {
 
 #[test]
 fn backups_outlast_a_restore_updates_and_kills() {
-    let (_cluster, shell) = deployed(
+    let (_cluster, shell) = deploy_one_member(
         "etcd-strict-backups",
         &json!({"service": {"user": "nobody"}}),
     );
@@ -173,7 +173,7 @@ fn an_upgrade_from_the_previous_release_keeps_its_backups() {
 #[test]
 fn a_kill_during_the_fetch_loses_nothing() {
     let (_cluster, shell) =
-        deployed("etcd-strict-fetch", &json!({"backup": {"verify": false}}));
+        deploy_one_member("etcd-strict-fetch", &json!({"backup": {"verify": false}}));
     shell.run("for key in $(seq 60); do head -c 750000 /dev/urandom | base64 -w 0 | etcdctl put /large/$key; done");
     let ids = [(); 3].map(|()| shell.create_backup());
     // Kill the scheduler again while it copies the backups. A large archive has a `#` in its file
@@ -192,7 +192,7 @@ fn a_kill_during_the_fetch_loses_nothing() {
 
 #[test]
 fn an_agent_that_refuses_or_has_lost_the_sandbox_causes_a_backup() {
-    let (cluster, shell) = deployed(
+    let (cluster, shell) = deploy_one_member(
         "etcd-strict-lost",
         &json!({"backup": {"schedule": "", "verify": false}}),
     );

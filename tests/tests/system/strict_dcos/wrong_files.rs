@@ -234,7 +234,8 @@ fn client_certificates_need_a_protected_state_and_protected_backups() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let server = start_server(&runtime);
     let options = json!({"etcd": {"tls_ca_key_uri": format!("http://{server}/key")}});
-    let (_cluster, shell) = super::faults::deployed("etcd-strict-bypass", &options);
+    let (_cluster, shell) =
+        super::faults::deploy_one_member("etcd-strict-bypass", &options);
     let switch = "dcos-etcd update start --set etcd.tls_enabled=true --set etcd.client_cert_auth=true";
     assert_contains(
         &shell.refused(switch),

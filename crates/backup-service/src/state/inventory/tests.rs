@@ -32,7 +32,7 @@ impl Files {
 struct SlowListing {
     began: Sequence,
     scope: Scope,
-    seen: Files,
+    files_read: Files,
     backups_added_before: usize,
     /// Whether a later listing or a change of the store has superseded this listing.
     is_superseded: bool,
@@ -53,7 +53,7 @@ enum WriteTarget {
 }
 
 struct Simulation {
-    random: fastrand::Rng,
+    rng: fastrand::Rng,
     inventory: Inventory,
     url: String,
     /// What the simulated store contains.
@@ -79,7 +79,7 @@ impl Simulation {
     fn new(seed: u64) -> Self {
         let url = "s3://first".to_owned();
         Simulation {
-            random: fastrand::Rng::with_seed(seed),
+            rng: fastrand::Rng::with_seed(seed),
             inventory: Inventory::new(url.clone(), BTreeSet::new()),
             url,
             store: Files::default(),
@@ -96,7 +96,7 @@ impl Simulation {
         self.inventory.apply(input, NOW_MS)
     }
 
-    fn number(&mut self) -> i64 {
+    fn take_next_number(&mut self) -> i64 {
         self.next_number += 1;
         self.next_number
     }
@@ -104,7 +104,7 @@ impl Simulation {
     /// Picks a random backup, or returns `None` if a write of it is in progress. The real
     /// repository also serializes the writes and the deletion of one backup.
     fn idle_backup(&mut self) -> Option<String> {
-        let id = self.random.choice(self.model.backups.keys())?.clone();
+        let id = self.rng.choice(self.model.backups.keys())?.clone();
         let target = WriteTarget::Manifest(id.clone());
         let is_idle = self.writes.iter().all(|write| write.target != target);
         is_idle.then_some(id)
@@ -129,7 +129,7 @@ impl Simulation {
 
     /// Performs one random step. Returns `None` if the chosen step has nothing to act on.
     fn step(&mut self, listing_weight: u32) -> Option<()> {
-        match self.random.u32(..34 + listing_weight) {
+        match self.rng.u32(..34 + listing_weight) {
             0..3 => self.add_backup(),
             3..7 => self.verify()?,
             7..9 => {
@@ -145,7 +145,7 @@ impl Simulation {
                 self.apply(Input::Edited(Edit::Deleted(id)));
             }
             11..14 => {
-                let stored = segment(self.number());
+                let stored = segment(self.take_next_number());
                 self.store.segments.insert(stored.first, stored);
                 self.model.segments.insert(stored.first, stored);
                 self.apply(Input::Edited(
@@ -153,8 +153,8 @@ impl Simulation {
                 ));
             }
             14..17 => {
-                let first = *self.random.choice(self.store.segments.keys())?;
-                let is_damaged = self.random.bool();
+                let first = *self.rng.choice(self.store.segments.keys())?;
+                let is_damaged = self.rng.bool();
                 if let Some(model_segment) = self.model.segments.get_mut(&first) {
                     model_segment.is_damaged = is_damaged;
                 }
@@ -164,7 +164,7 @@ impl Simulation {
                 })));
             }
             17..19 => {
-                let first = *self.random.choice(self.model.segments.keys())?;
+                let first = *self.rng.choice(self.model.segments.keys())?;
                 let deleted = self.model.segments.remove(&first)?;
                 let edit = self.segment_edit(SegmentChange::Deleted(vec![deleted]));
                 self.begin_write(edit, WriteTarget::SegmentDeletion(first));
@@ -172,16 +172,16 @@ impl Simulation {
             19..29 => self.advance_write()?,
             29..33 => self.read_some_files(),
             33 => self.change_store(),
-            _ if self.random.bool() => self.begin_listing(),
+            _ if self.rng.bool() => self.begin_listing(),
             _ => self.end_listing()?,
         }
         Some(())
     }
 
     fn add_backup(&mut self) {
-        let better = self.random.choice(self.model.backups.keys()).cloned();
+        let better = self.rng.choice(self.model.backups.keys()).cloned();
         let manifest = Manifest {
-            id: format!("{:06}", self.number()),
+            id: format!("{:06}", self.take_next_number()),
             doubt: better.map(|better| Doubt {
                 better,
                 why: "it has no keys".to_owned(),
@@ -200,11 +200,11 @@ impl Simulation {
     fn verify(&mut self) -> Option<()> {
         let id = self.idle_backup()?;
         let result = Verified {
-            at_ms: self.number().unsigned_abs(),
-            error: self.random.bool().then(|| "it is damaged".to_owned()),
+            at_ms: self.take_next_number().unsigned_abs(),
+            error: self.rng.bool().then(|| "it is damaged".to_owned()),
         };
         self.model.backups.get_mut(&id)?.verified = Some(result.clone());
-        let is_refused_by_store = result.error.is_some() && self.random.u8(..3) == 0;
+        let is_refused_by_store = result.error.is_some() && self.rng.u8(..3) == 0;
         let edit = Edit::Verified {
             id: id.clone(),
             result,
@@ -218,7 +218,7 @@ impl Simulation {
     }
 
     fn advance_write(&mut self) -> Option<()> {
-        let index = self.random.choice(0..self.writes.len())?;
+        let index = self.rng.choice(0..self.writes.len())?;
         if std::mem::replace(&mut self.writes[index].is_stored, true) {
             let write = self.writes.remove(index);
             self.apply(Input::WriteEnded(write.began));
@@ -239,11 +239,11 @@ impl Simulation {
     /// Sometimes switches to a new store. The full backups of the earlier store stay visible, but
     /// its segments do not.
     fn change_store(&mut self) {
-        if self.random.u8(..4) > 0 {
+        if self.rng.u8(..4) > 0 {
             return;
         }
         let late_upload = self.segment_edit(SegmentChange::Stored(segment(0)));
-        self.url = format!("s3://{}", self.number());
+        self.url = format!("s3://{}", self.take_next_number());
         self.apply(Input::StoreChanged(self.url.clone()));
         self.apply(Input::Edited(late_upload));
         self.store.segments.clear();
@@ -255,7 +255,7 @@ impl Simulation {
     }
 
     fn begin_listing(&mut self) {
-        let scope = [Scope::Backups, Scope::Segments][self.random.usize(..2)];
+        let scope = [Scope::Backups, Scope::Segments][self.rng.usize(..2)];
         for earlier in &mut self.listings {
             earlier.is_superseded |= earlier.scope == scope;
         }
@@ -263,7 +263,7 @@ impl Simulation {
         self.listings.push(SlowListing {
             began,
             scope,
-            seen: self.store.clone(),
+            files_read: self.store.clone(),
             backups_added_before: self.backups_added,
             is_superseded: false,
         });
@@ -271,8 +271,8 @@ impl Simulation {
 
     fn read_some_files(&mut self) {
         for listing in &mut self.listings {
-            let number = self.random.i64(0..=self.next_number);
-            let (seen, store) = (&mut listing.seen, &self.store);
+            let number = self.rng.i64(0..=self.next_number);
+            let (seen, store) = (&mut listing.files_read, &self.store);
             // The listing keeps what it has read before `number`, and reads all later files again
             // from the current store.
             let id = format!("{number:06}");
@@ -285,9 +285,9 @@ impl Simulation {
     }
 
     fn end_listing(&mut self) -> Option<()> {
-        let index = self.random.choice(0..self.listings.len())?;
+        let index = self.rng.choice(0..self.listings.len())?;
         let listing = self.listings.remove(index);
-        let may_fail = self.random.u8(..5) == 0;
+        let may_fail = self.rng.u8(..5) == 0;
         let result = match listing.scope {
             Scope::Backups if may_fail => {
                 if !listing.is_superseded {
@@ -298,15 +298,15 @@ impl Simulation {
             }
             Scope::Backups => {
                 self.is_unreadable &= listing.is_superseded;
-                backups_result(listing.seen)
+                backups_result(listing.files_read)
             }
-            Scope::Segments => segments_result(listing.seen),
+            Scope::Segments => segments_result(listing.files_read),
         };
         self.apply(Input::ListingEnded(listing.began, result));
         Some(())
     }
 
-    fn known(&self) -> Files {
+    fn inventory_files(&self) -> Files {
         let listing = self.inventory.listing();
         let backups = listing.backups.iter().map(|entry| {
             let manifest = Manifest {
@@ -342,11 +342,11 @@ fn no_listing_undoes_an_edit() {
     for seed in 0..SEEDS {
         let mut simulation = Simulation::new(seed);
         // With a small weight, listings rarely begin or end, so each listing overlaps many edits.
-        let listing_weight = simulation.random.u32(1..20);
+        let listing_weight = simulation.rng.u32(1..20);
         for step in 0..STEPS {
             simulation.step(listing_weight);
             assert_eq!(
-                simulation.known(),
+                simulation.inventory_files(),
                 simulation.model,
                 "seed {seed}, step {step}"
             );
@@ -375,7 +375,11 @@ fn a_listing_that_began_after_all_writes_is_taken_as_it_is() {
             let began = simulation.apply(Input::ListingBegan(scope));
             simulation.apply(Input::ListingEnded(began, result));
         }
-        assert_eq!(simulation.known(), Files::default(), "seed {seed}");
+        assert_eq!(
+            simulation.inventory_files(),
+            Files::default(),
+            "seed {seed}"
+        );
         assert_eq!(
             simulation.inventory.damaged_segments().len(),
             0,

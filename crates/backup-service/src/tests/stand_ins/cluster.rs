@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use super::StandInHost;
 use crate::{
     Cluster, ClusterView, Donors, Initiator, Member, MemberEndpoint, MemberSnapshot,
-    RequestLimits, VerificationError, VerificationRequest,
+    RequestTimeouts, VerificationError, VerificationRequest,
 };
 
 /// The URL of an unreachable member. Requests to it fail at once, without opening a connection.
@@ -36,8 +36,8 @@ const SHORT_LIMITS: CallLimits = CallLimits {
     hash: Duration::from_secs(3),
 };
 const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
-const SNAPSHOT_BEGUN_WITHIN: Duration = Duration::from_secs(12);
-const VERIFICATION_ENDED_WITHIN: Duration = Duration::from_secs(3600);
+const SNAPSHOT_START_TIMEOUT: Duration = Duration::from_secs(12);
+const VERIFICATION_TIMEOUT: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, PartialEq)]
 enum Verification {
@@ -61,7 +61,7 @@ pub(crate) struct StandInCluster {
     view: watch::Sender<Arc<ClusterView>>,
     host: Arc<StandInHost>,
     verification: watch::Sender<Verification>,
-    verifications_asked: AtomicU64,
+    verification_count: AtomicU64,
 }
 
 impl StandInCluster {
@@ -73,7 +73,7 @@ impl StandInCluster {
             view,
             host,
             verification: watch::Sender::new(Verification::None),
-            verifications_asked: AtomicU64::new(0),
+            verification_count: AtomicU64::new(0),
         }
     }
 
@@ -86,20 +86,20 @@ impl StandInCluster {
     }
 
     /// Returns the sequence number of the verification that the service is waiting for, if any.
-    pub(crate) fn verification(&self) -> Option<u64> {
+    pub(crate) fn pending_verification(&self) -> Option<u64> {
         let is_awaited = *self.verification.borrow() != Verification::None;
-        is_awaited.then(|| self.verifications_asked.load(Ordering::Relaxed))
+        is_awaited.then(|| self.verification_count.load(Ordering::Relaxed))
     }
 
     pub(crate) fn start_verification(&self) {
-        self.advance(Verification::Running);
+        self.advance_verification(Verification::Running);
     }
 
     pub(crate) fn end_verification(&self, result: Verified) {
-        self.advance(Verification::Ended(result));
+        self.advance_verification(Verification::Ended(result));
     }
 
-    fn advance(&self, next: Verification) {
+    fn advance_verification(&self, next: Verification) {
         self.verification.send_modify(|current| {
             if matches!(current, Verification::NotStarted | Verification::Running) {
                 *current = next;
@@ -150,7 +150,7 @@ impl StandInCluster {
             length,
             revision,
             version: status.version,
-            pieces: stream::iter([Ok(first)]).chain(rest).boxed(),
+            chunks: stream::iter([Ok(first)]).chain(rest).boxed(),
             defragmentation_guard: Box::new(etcd),
         })
     }
@@ -178,12 +178,12 @@ impl Cluster for StandInCluster {
     fn connect<'a>(
         &'a self,
         url: &'a str,
-        limits: RequestLimits,
+        limits: RequestTimeouts,
     ) -> BoxFuture<'a, Result<Box<dyn Member>, EtcdError>> {
         Box::pin(async move {
             let limits = match limits {
-                RequestLimits::Short => SHORT_LIMITS,
-                RequestLimits::Default => CallLimits::default(),
+                RequestTimeouts::Short => SHORT_LIMITS,
+                RequestTimeouts::Default => CallLimits::default(),
             };
             let etcd = self.open(url, limits).await?;
             Ok(Box::new(StandInMember {
@@ -207,15 +207,19 @@ impl Cluster for StandInCluster {
                 Donors::Only(pod) => member.pod == pod,
                 Donors::Healthy | Donors::HealthyOrSurviving => true,
             };
-            let Some(source) = view.members.reachable.iter().find(is_donor) else {
+            let Some(source) = view.members.healthy_endpoints.iter().find(is_donor)
+            else {
                 return Err("no follower is healthy".to_owned());
             };
-            match timeout(SNAPSHOT_BEGUN_WITHIN, Box::pin(self.begin_snapshot(source)))
-                .await
+            match timeout(
+                SNAPSHOT_START_TIMEOUT,
+                Box::pin(self.begin_snapshot(source)),
+            )
+            .await
             {
                 Ok(begun) => begun.map_err(|error| format!("{}: {error}", source.pod)),
                 Err(_) => Err(format!(
-                    "{}: no answer within {SNAPSHOT_BEGUN_WITHIN:?}",
+                    "{}: no answer within {SNAPSHOT_START_TIMEOUT:?}",
                     source.pod
                 )),
             }
@@ -250,7 +254,7 @@ impl Cluster for StandInCluster {
         request: VerificationRequest,
     ) -> BoxFuture<'_, Result<Verified, VerificationError>> {
         Box::pin(async move {
-            self.verifications_asked.fetch_add(1, Ordering::Relaxed);
+            self.verification_count.fetch_add(1, Ordering::Relaxed);
             let earlier = self.verification.send_replace(Verification::NotStarted);
             assert!(
                 earlier == Verification::None,
@@ -260,17 +264,17 @@ impl Cluster for StandInCluster {
             let mut stages = self.verification.subscribe();
 
             let started = stages.wait_for(|stage| *stage != Verification::NotStarted);
-            if timeout(request.start_within, started).await.is_err() {
+            if timeout(request.start_timeout, started).await.is_err() {
                 return Err(VerificationError::NotStarted(
                     "no agent had the resources".to_owned(),
                 ));
             }
             let ended = stages.wait_for(|stage| *stage != Verification::Running);
-            drop(timeout(VERIFICATION_ENDED_WITHIN, ended).await);
+            drop(timeout(VERIFICATION_TIMEOUT, ended).await);
             match &*self.verification.borrow() {
                 Verification::Ended(result) => Ok(result.clone()),
                 _ => Err(VerificationError::TimedOut(format!(
-                    "it took longer than {VERIFICATION_ENDED_WITHIN:?}"
+                    "it took longer than {VERIFICATION_TIMEOUT:?}"
                 ))),
             }
         })
@@ -292,7 +296,7 @@ impl Member for StandInMember {
     }
 
     fn check_retained(&self, revision: i64) -> BoxFuture<'_, Result<(), EtcdError>> {
-        Box::pin(self.etcd.check_retained(revision))
+        Box::pin(self.etcd.check_not_compacted(revision))
     }
 
     fn count_keys(&self, revision: i64) -> BoxFuture<'_, Result<u64, EtcdError>> {
@@ -331,7 +335,7 @@ impl Member for StandInMember {
             self.host
                 .check_lock()
                 .map_err(|reason| EtcdError::NotSent { reason })?;
-            self.etcd.write_unchanged(writes).await
+            self.etcd.write_if_unchanged(writes).await
         })
     }
 

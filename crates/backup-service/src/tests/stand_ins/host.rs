@@ -148,12 +148,12 @@ impl StandInHost {
         self.events
             .lock()
             .iter()
-            .map(|event| event.what.clone())
+            .map(|event| event.kind.clone())
             .collect()
     }
 
     /// Returns the backup IDs of each `BackupsLost` event so far.
-    pub(crate) fn losses(&self) -> Vec<Vec<String>> {
+    pub(crate) fn lost_backup_events(&self) -> Vec<Vec<String>> {
         let mut losses = Vec::new();
         for event in self.events() {
             if let What::BackupsLost { ids } = event {

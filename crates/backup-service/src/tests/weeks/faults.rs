@@ -20,14 +20,14 @@ use tokio::task::JoinSet;
 
 /// The size of the relay's read buffer. etcd sends a snapshot in chunks of 32 kB, so a snapshot
 /// fills this buffer.
-const PIECE_BYTES: usize = 16 << 10;
+const CHUNK_BYTES: usize = 16 << 10;
 
 /// The delay of each request while the store is slow. It is shorter than the timeout for requests
 /// to a store.
 const STORE_LATENCY: Duration = Duration::from_secs(12);
 
 /// A TCP relay to etcd. While it is set to slow, large responses are forwarded one chunk at a time,
-/// each after a call of `release_piece`.
+/// each after a call of `release_chunk`.
 pub(super) struct SlowRelay {
     pub(super) port: u16,
     throttle: Arc<Throttle>,
@@ -37,11 +37,11 @@ pub(super) struct SlowRelay {
 #[derive(Default)]
 struct Throttle {
     is_slow: AtomicBool,
-    next_piece: Notify,
+    next_chunk: Notify,
 }
 
 impl SlowRelay {
-    pub(super) async fn to(etcd_port: u16) -> Self {
+    pub(super) async fn start(etcd_port: u16) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let throttle = Arc::<Throttle>::default();
@@ -68,8 +68,8 @@ impl SlowRelay {
         self.throttle.is_slow.load(Ordering::Relaxed)
     }
 
-    pub(super) fn release_piece(&self) {
-        self.throttle.next_piece.notify_waiters();
+    pub(super) fn release_chunk(&self) {
+        self.throttle.next_chunk.notify_waiters();
     }
 }
 
@@ -84,10 +84,10 @@ async fn forward(
     let ((mut from_client, mut to_client), (mut from_member, mut to_member)) =
         (client.split(), member.split());
     let forward_responses = async {
-        let mut chunk = vec![0; PIECE_BYTES];
+        let mut chunk = vec![0; CHUNK_BYTES];
         while let length @ 1.. = from_member.read(&mut chunk).await? {
-            if length == PIECE_BYTES && throttle.is_slow.load(Ordering::Relaxed) {
-                throttle.next_piece.notified().await;
+            if length == CHUNK_BYTES && throttle.is_slow.load(Ordering::Relaxed) {
+                throttle.next_chunk.notified().await;
             }
             to_client.write_all(&chunk[..length]).await?;
         }
@@ -102,16 +102,16 @@ async fn forward(
 /// The faults to inject into a backup store. A store that is set to full refuses writes, but still
 /// allows deletions.
 #[derive(Debug, Default)]
-pub(super) struct FaultyStore {
+pub(super) struct StoreFaults {
     is_slow: AtomicBool,
     is_full: AtomicBool,
     delayed_requests: AtomicUsize,
     /// If set, listings omit all backups whose ID is less than or equal to this ID.
-    hidden_until: Mutex<Option<String>>,
+    last_hidden_id: Mutex<Option<String>>,
 }
 
-impl FaultyStore {
-    pub(super) fn around(
+impl StoreFaults {
+    pub(super) fn wrap(
         self: &Arc<Self>,
         store: etcd_backup::Store,
     ) -> etcd_backup::Store {
@@ -131,8 +131,8 @@ impl FaultyStore {
         self.is_full.store(is_full, Ordering::Relaxed);
     }
 
-    pub(super) fn hide_until(&self, id: Option<String>) {
-        *self.hidden_until.lock().unwrap() = id;
+    pub(super) fn hide_backups_up_to(&self, id: Option<String>) {
+        *self.last_hidden_id.lock().unwrap() = id;
     }
 
     pub(super) fn is_delaying(&self) -> bool {
@@ -140,9 +140,9 @@ impl FaultyStore {
     }
 
     async fn delay(self: Arc<Self>) {
-        struct Delayed(Arc<FaultyStore>);
+        struct DelayGuard(Arc<StoreFaults>);
 
-        impl Drop for Delayed {
+        impl Drop for DelayGuard {
             fn drop(&mut self) {
                 self.0.delayed_requests.fetch_sub(1, Ordering::Relaxed);
             }
@@ -150,7 +150,7 @@ impl FaultyStore {
 
         if self.is_slow.load(Ordering::Relaxed) {
             self.delayed_requests.fetch_add(1, Ordering::Relaxed);
-            let _delayed = Delayed(self);
+            let _delayed = DelayGuard(self);
             tokio::time::sleep(STORE_LATENCY).await;
         }
     }
@@ -159,7 +159,7 @@ impl FaultyStore {
 #[derive(Debug)]
 struct FaultLayer {
     inner: Arc<dyn ObjectStore>,
-    faults: Arc<FaultyStore>,
+    faults: Arc<StoreFaults>,
 }
 
 impl FaultLayer {
@@ -226,7 +226,7 @@ impl ObjectStore for FaultLayer {
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        let hidden_until = self.faults.hidden_until.lock().unwrap().clone();
+        let hidden_until = self.faults.last_hidden_id.lock().unwrap().clone();
         let files = self.inner.list(prefix).try_filter(move |file| {
             // Only the files of full backups have paths with four components: service, cluster,
             // backup ID and file name.

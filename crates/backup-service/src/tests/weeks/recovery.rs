@@ -7,7 +7,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use super::*;
 use crate::{ClusterOrigin, RestoreView};
 
-impl World {
+impl Simulation {
     async fn archive_of(&self, id: &str) -> Vec<Bytes> {
         let backups = self.backups();
         self.retry("a download", async || {
@@ -64,7 +64,7 @@ impl World {
         self.edit_view(|view| {
             view.volume_backups.remove(backup);
         });
-        self.forget(backup);
+        self.stop_expecting_backup(backup);
     }
 
     /// Replaces the cluster with a new one that is restored from `source`, a backup or recovery
@@ -121,7 +121,11 @@ impl World {
         self.expect_kept(&safety_backup, 13 * DAY, "a restore has replaced its data");
 
         for (prefix, count) in PREFIXES {
-            assert_eq!(self.count(prefix).await, count, "{prefix} from {source}");
+            assert_eq!(
+                self.count_keys(prefix).await,
+                count,
+                "{prefix} from {source}"
+            );
         }
         self.expect_kept(source, 23 * HOUR, "a restore has read it");
         safety_backup
@@ -130,25 +134,25 @@ impl World {
     /// Simulates an operator who tries several restores in a row. Clients write nothing in between,
     /// so only the first safety backup has their last writes, and it must be kept for its full 14
     /// days.
-    pub(super) async fn restore_again_and_again(&mut self) {
+    pub(super) async fn restore_repeatedly(&mut self) {
         let source = self.newest_backup();
         self.write_all_keys().await;
         self.pass_time(5 * HOUR).await;
 
-        let ends_at = self.age() + 14 * DAY;
+        let ends_at = self.elapsed() + 14 * DAY;
         let first = self.restore_cluster(&source).await;
         self.expect_kept(
             &first,
-            ends_at - self.age(),
+            ends_at - self.elapsed(),
             "only it has the last writes of clients",
         );
-        for _ in 0..self.random.u8(4..7) {
+        for _ in 0..self.rng.u8(4..7) {
             self.restore_cluster(&source).await;
         }
         self.pass_time(5 * HOUR).await;
         self.restart_scheduler().await;
         self.pass_time(7 * DAY).await;
-        self.pass_time(ends_at - self.age() - 5 * HOUR).await;
+        self.pass_time(ends_at - self.elapsed() - 5 * HOUR).await;
         assert!(self.backups().repository.pins().has_backup(&first));
     }
 

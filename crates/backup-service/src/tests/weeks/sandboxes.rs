@@ -21,18 +21,19 @@ pub(super) enum Outage {
     Permanent,
 }
 
-impl World {
-    pub(super) async fn move_while_file_fails(
+impl Simulation {
+    pub(super) async fn change_sandbox_while_file_fails(
         &mut self,
         file: BackupFile,
         outage: Outage,
     ) {
         // Fill the sandbox with three backups: the source of a restore, the safety backup of that
         // restore, and a newer backup.
-        self.restore(&self.newest_backup(), PREFIXES[0].0).await;
+        self.restore_prefix(&self.newest_backup(), PREFIXES[0].0)
+            .await;
         self.pass_time(5 * HOUR).await;
         let backups_before = self.stored_backups();
-        let failing_id = self.random.choice(&backups_before).unwrap().clone();
+        let failing_id = self.rng.choice(&backups_before).unwrap().clone();
         // Pin the failing backup and one other, so that they are among the first to be fetched and
         // retention does not delete them.
         let backups = self.backups();
@@ -53,7 +54,7 @@ impl World {
         });
         self.run(backups.persist()).await;
         self.kill_scheduler().await;
-        let sandbox = self.leave_state_directory();
+        let sandbox = self.replace_state_directory();
         self.restart_scheduler().await;
         let backups = self.backups();
         self.run_until("a warning that names the file", || {
@@ -63,27 +64,27 @@ impl World {
                 .any(|warning| warning.contains(&path))
         })
         .await;
-        for _ in 0..self.random.u8(..10) {
+        for _ in 0..self.rng.u8(..10) {
             self.settle().await;
             advance(MINUTE).await;
         }
         self.settle().await;
         assert!(!self.stored_backups().contains(&failing_id));
-        assert_eq!(backups.host.losses().len(), 0);
+        assert_eq!(backups.host.lost_backup_events().len(), 0);
 
         match outage {
             Outage::Temporary => {
                 self.set_agent_faults(AgentFaults::default());
                 self.finish_fetch().await;
                 std::fs::remove_dir_all(sandbox).unwrap();
-                assert_eq!(backups.host.losses().len(), 0);
-                self.assert_arrived(&failing_id).await;
+                assert_eq!(backups.host.lost_backup_events().len(), 0);
+                self.assert_fetched(&failing_id).await;
             }
             Outage::Permanent => {
                 std::fs::remove_dir_all(sandbox).unwrap();
                 self.finish_fetch().await;
-                assert_eq!(backups.host.losses(), [[failing_id.as_str()]]);
-                self.forget(&failing_id);
+                assert_eq!(backups.host.lost_backup_events(), [[failing_id.as_str()]]);
+                self.stop_expecting_backup(&failing_id);
             }
         }
         let events = backups.host.events();
@@ -91,7 +92,7 @@ impl World {
             let has_expired = !pins.has_backup(id)
                 && events.contains(&What::BackupDeleted { id: id.clone() });
             if !has_expired {
-                self.assert_arrived(id).await;
+                self.assert_fetched(id).await;
             }
         }
     }
@@ -107,7 +108,7 @@ impl World {
         stored.map(|entry| entry.manifest.id.clone()).collect()
     }
 
-    async fn assert_arrived(&self, id: &str) {
+    async fn assert_fetched(&self, id: &str) {
         let backups = self.backups();
         let (manifest, chunks) = self
             .run(backups.read(id, 0))
@@ -124,7 +125,7 @@ impl World {
         for _ in 0..10 {
             advance(MINUTE).await;
             self.settle().await;
-            if self.backups().env.state().sandboxes.sources.is_empty() {
+            if self.backups().env.state().sandboxes.fetches.is_empty() {
                 return;
             }
         }

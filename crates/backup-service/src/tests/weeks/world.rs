@@ -17,7 +17,7 @@ use etcd_client::{DeleteOptions, GetOptions, KvClient};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
-use super::faults::{FaultyStore, SlowRelay};
+use super::faults::{SlowRelay, StoreFaults};
 use super::*;
 use crate::ClusterOrigin;
 use crate::tests::stand_ins::AgentFaults;
@@ -29,7 +29,7 @@ pub(super) const DAY: Duration = Duration::from_secs(24 * 3600);
 const TICK: Duration = Duration::from_millis(4);
 /// The simulated time that each chunk of a snapshot takes on the slow connection. It is below the
 /// 30 s after which a snapshot from a silent member fails.
-const PIECE_TIME: Duration = Duration::from_secs(20);
+const CHUNK_TRANSFER_TIME: Duration = Duration::from_secs(20);
 /// How long, in real time, the test waits for a future or a condition before it fails.
 const REAL_TIME_LIMIT: Duration = Duration::from_secs(120);
 /// The most unpinned backups that retention may leave. With the test's options it keeps one backup
@@ -47,12 +47,12 @@ pub(super) enum StoreKind {
     DefaultInSandbox,
 }
 
-pub(super) struct World {
-    pub(super) random: fastrand::Rng,
-    pub(super) line: SlowRelay,
-    pub(super) store: Arc<FaultyStore>,
+pub(super) struct Simulation {
+    pub(super) rng: fastrand::Rng,
+    pub(super) relay: SlowRelay,
+    pub(super) store_faults: Arc<StoreFaults>,
     /// Whether the simulated agent reports every backup that it verifies as damaged.
-    pub(super) are_uploads_damaged: bool,
+    pub(super) reports_backups_damaged: bool,
     /// The path of the archive that `status` reports as the backup from before an etcd upgrade.
     pub(super) upgrade_archive: Option<String>,
     /// `None` only while etcd is being restarted or restored.
@@ -96,12 +96,12 @@ struct Expectation {
 }
 
 impl DurableParts {
-    fn start_scheduler(&self, store: &Arc<FaultyStore>) -> Scheduler {
+    fn start_scheduler(&self, store: &Arc<StoreFaults>) -> Scheduler {
         let mut host = StandInHost::new(self.clock, &self.state);
         host.sandbox_machine.clone_from(&self.sandbox_machine);
         host.agent_faults = Arc::clone(&self.agent_faults);
         let faults = Arc::clone(store);
-        host.store_layer = Box::new(move |store| faults.around(store));
+        host.store_layer = Box::new(move |store| faults.wrap(store));
         let backups = Instance::start(&self.options, &self.view, host);
         backups.resume_prefix_restore(Ok(self.state.prefix_restore.read()));
         let tasks = BackgroundTask::ALL
@@ -113,12 +113,12 @@ impl DurableParts {
     }
 }
 
-impl World {
+impl Simulation {
     pub(super) async fn start(seed: u64, store: StoreKind) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
         let etcd = Etcd::start("ours").await;
-        let line = SlowRelay::to(etcd.port).await;
-        let view = samples::view_on(&etcd, line.port, samples::NOW_MS).await;
+        let line = SlowRelay::start(etcd.port).await;
+        let view = samples::view_of_etcd(&etcd, line.port, samples::NOW_MS).await;
         // This value makes a snapshot large enough that, on the slow connection, it takes longer
         // than a job's deadline.
         let mut bulk = vec![0; 900_000];
@@ -137,7 +137,7 @@ impl World {
         let mut options = samples::options_in(state.path());
         let mut sandbox_machine = None;
         match store {
-            StoreKind::Directory => options.backup.store = url(&backups),
+            StoreKind::Directory => options.backup.store = file_url(&backups),
             StoreKind::DefaultInSandbox => sandbox_machine = Some("agent-1".to_owned()),
         }
         options.backup.schedule = (4 * 3600).to_string();
@@ -158,13 +158,13 @@ impl World {
             agent_faults: Arc::default(),
             directories: vec![state, backups],
         };
-        let store = Arc::<FaultyStore>::default();
-        World {
-            random,
-            line,
+        let store = Arc::<StoreFaults>::default();
+        Simulation {
+            rng: random,
+            relay: line,
             scheduler: durable.start_scheduler(&store),
-            store,
-            are_uploads_damaged: false,
+            store_faults: store,
+            reports_backups_damaged: false,
             upgrade_archive: None,
             etcd: Some(etcd),
             durable,
@@ -193,12 +193,12 @@ impl World {
     /// Gives the next scheduler an empty state directory and an empty state store.
     pub(super) fn discard_state(&mut self) {
         self.durable.state = Arc::default();
-        self.leave_state_directory();
+        self.replace_state_directory();
     }
 
     /// Gives the next scheduler an empty state directory, and returns the path of the previous
     /// directory.
-    pub(super) fn leave_state_directory(&mut self) -> PathBuf {
+    pub(super) fn replace_state_directory(&mut self) -> PathBuf {
         let directory = tempfile::tempdir().unwrap();
         let state_dir = &mut self.durable.options.scheduler.state_dir;
         let former = std::mem::replace(state_dir, directory.path().to_owned());
@@ -220,7 +220,7 @@ impl World {
         }
     }
 
-    pub(super) async fn return_to_state(&mut self, copy: StateCopy) {
+    pub(super) async fn roll_back_state(&mut self, copy: StateCopy) {
         self.settle().await;
         self.kill_scheduler().await;
         self.durable.state.backup_state.write(&copy.backup_state);
@@ -228,7 +228,7 @@ impl World {
         self.restart_scheduler().await;
     }
 
-    pub(super) fn age(&self) -> Duration {
+    pub(super) fn elapsed(&self) -> Duration {
         Duration::from_millis(self.now_ms() - samples::NOW_MS)
     }
 
@@ -245,7 +245,7 @@ impl World {
     /// listing of the backups.
     pub(super) async fn restart_scheduler(&mut self) {
         self.kill_scheduler().await;
-        self.scheduler = self.durable.start_scheduler(&self.store);
+        self.scheduler = self.durable.start_scheduler(&self.store_faults);
         let repository = Arc::clone(&self.scheduler.backups.repository);
         self.run_until("the first listing", || repository.listing_age().is_some())
             .await;
@@ -253,7 +253,7 @@ impl World {
 
     pub(super) async fn crash_member(&mut self) {
         let mut etcd = self.etcd.take().unwrap();
-        self.run(etcd.crash()).await;
+        self.run(etcd.crash_and_restart()).await;
         self.etcd = Some(etcd);
     }
 
@@ -263,7 +263,7 @@ impl World {
         let mut etcd = self.etcd.take().unwrap();
         let token = format!("restored-{}", self.now_ms());
         self.run(etcd.restore(snapshot, &token)).await;
-        let restored = samples::view_on(&etcd, self.line.port, self.now_ms()).await;
+        let restored = samples::view_of_etcd(&etcd, self.relay.port, self.now_ms()).await;
         self.etcd = Some(etcd);
         self.edit_view(|view| {
             (view.id, view.started_at_ms) = (restored.id, restored.started_at_ms);
@@ -272,22 +272,26 @@ impl World {
         });
     }
 
-    async fn keys(&self) -> KvClient {
+    async fn kv_client(&self) -> KvClient {
         kv_client(self.etcd.as_ref().unwrap()).await
     }
 
     pub(super) async fn put(&self, key: &str, value: &str) {
-        self.keys().await.put(key, value, None).await.unwrap();
+        self.kv_client().await.put(key, value, None).await.unwrap();
     }
 
     pub(super) async fn delete_prefix(&self, prefix: &str) {
         let all = DeleteOptions::new().with_prefix();
-        self.keys().await.delete(prefix, Some(all)).await.unwrap();
+        self.kv_client()
+            .await
+            .delete(prefix, Some(all))
+            .await
+            .unwrap();
     }
 
-    pub(super) async fn count(&self, prefix: &str) -> usize {
+    pub(super) async fn count_keys(&self, prefix: &str) -> usize {
         let all = GetOptions::new().with_prefix();
-        self.keys()
+        self.kv_client()
             .await
             .get(prefix, Some(all))
             .await
@@ -308,14 +312,14 @@ impl World {
             .attempt()
             .map_or(0, |backup| backup.copied_bytes);
         let has_copied = self.copied_bytes.replace(copied) < copied;
-        let step = if has_copied && self.line.is_slow() {
-            PIECE_TIME
-        } else if self.store.is_delaying() {
+        let step = if has_copied && self.relay.is_slow() {
+            CHUNK_TRANSFER_TIME
+        } else if self.store_faults.is_delaying() {
             Duration::from_secs(1)
         } else {
             TICK
         };
-        self.line.release_piece();
+        self.relay.release_chunk();
         advance(step).await;
         self.check_jobs();
     }
@@ -410,19 +414,19 @@ impl World {
             let has_ended = || verifier.being_verified().as_ref() != Some(&id);
             let agent = &backups.cluster;
             self.run_until("a verifying task", || {
-                agent.verification().is_some() || has_ended()
+                agent.pending_verification().is_some() || has_ended()
             })
             .await;
-            let Some(task) = agent.verification() else {
+            let Some(task) = agent.pending_verification() else {
                 continue;
             };
             agent.start_verification();
             self.run(sleep(5 * TICK)).await;
             if jobs.are_idle() {
-                advance(self.random.u32(0..50) * MINUTE).await;
+                advance(self.rng.u32(0..50) * MINUTE).await;
                 self.check_jobs();
             }
-            let restored = if self.are_uploads_damaged {
+            let restored = if self.reports_backups_damaged {
                 Verified::Damaged {
                     why: "bad page".to_owned(),
                 }
@@ -434,7 +438,7 @@ impl World {
             };
             agent.end_verification(restored);
             self.run_until("the end of a verification", || {
-                has_ended() || agent.verification() > Some(task)
+                has_ended() || agent.pending_verification() > Some(task)
             })
             .await;
         }
@@ -451,7 +455,7 @@ impl World {
 
     /// Stops expecting a backup and its recovery points to be kept, for example because the
     /// operator has deleted the backup or its volume.
-    pub(super) fn forget(&mut self, backup: &str) {
+    pub(super) fn stop_expecting_backup(&mut self, backup: &str) {
         self.expectations
             .retain(|expectation| backup_id::split(&expectation.id).0 != backup);
     }
@@ -507,7 +511,9 @@ impl World {
                 let timeline =
                     catalog.timeline(&base.manifest.cluster_id, View::Restorable);
                 assert!(
-                    timeline.chain(base.manifest.revision, revision).is_some(),
+                    timeline
+                        .segment_chain(base.manifest.revision, revision)
+                        .is_some(),
                     "segments are deleted: {expectation:?}"
                 );
             }

@@ -6,20 +6,20 @@ use super::*;
 impl World {
     /// Injects a random fault into a copy of the world. Each fault's method runs its own checks,
     /// and returns the name under which they are counted.
-    pub(super) fn explore_fault(&mut self) {
+    pub(super) fn inject_fault_into_copy(&mut self) {
         let mut branch = self.clone();
         branch.rng = self.rng.fork();
         branch.run_scheduler();
         let check = match self.rng.u8(..9) {
             0..3 => branch.lose_manifests(),
             3 => branch.restore_an_import(),
-            4 => branch.stop_recording(),
+            4 => branch.write_with_recording_off(),
             5 => branch.use_manifests_of_1_1(),
             6 => branch.list_incompletely(),
             7 => branch.damage_a_timeline(),
             _ => branch.miss_a_key(),
         };
-        self.count(check);
+        self.count_check(check);
     }
 
     /// Returns all text that a restore preview shows besides the recovery point itself: skipped
@@ -38,17 +38,17 @@ impl World {
     /// either has the last write, or comes with a remark that contains one of `expected_texts`.
     #[track_caller]
     fn check_preview(&mut self, expected_texts: &[&str]) {
-        let (lost, (_, newest)) = (self.current(), self.tip());
-        if self.policy.is_own_disk || self.rng.bool() {
+        let (lost, (_, newest)) = (self.current_timeline(), self.last_write());
+        if self.policy.is_default_store || self.rng.bool() {
             self.service.is_serving = false;
         } else {
-            self.install();
+            self.install_empty_service();
         }
         let Ok(latest) = self.catalog().latest() else {
             return;
         };
         if self.catalog().defect(&latest.point.base).is_none()
-            && self.build(&latest.point) != Some(newest)
+            && self.restored_data(&latest.point) != Some(newest)
         {
             let remarks = self.remarks(&latest);
             assert!(
@@ -62,10 +62,15 @@ impl World {
     /// Damages all manifests of the current cluster, or deletes them together with their archives.
     fn lose_manifests(&mut self) -> &'static str {
         if self.rng.bool() {
-            self.restore(&self.catalog().newest_point(&self.current()).unwrap());
+            self.restore(
+                &self
+                    .catalog()
+                    .newest_point(&self.current_timeline())
+                    .unwrap(),
+            );
         }
-        self.write(self.tip().1.keys + 1);
-        let (current, keeps_archives) = (Some(self.current()), self.rng.bool());
+        self.write(self.last_write().1.keys + 1);
+        let (current, keeps_archives) = (Some(self.current_timeline()), self.rng.bool());
         let backups = Arc::make_mut(&mut self.listing.backups);
         for entry in backups.iter_mut().filter(|entry| entry.timeline == current) {
             let Manifest {
@@ -92,7 +97,11 @@ impl World {
                     .filter(|entry| entry.timeline == current);
                 (
                     backups.count(),
-                    catalog.listing().segments.get(&self.current()).cloned(),
+                    catalog
+                        .listing()
+                        .segments
+                        .get(&self.current_timeline())
+                        .cloned(),
                 )
             };
             assert_eq!(files(&later.pruned()), files(&later));
@@ -103,17 +112,22 @@ impl World {
                     .any(|warning| warning.to_string().contains("backup delete"))
             );
         }
-        let segments = format!("of cluster {}, up to", self.current());
+        let segments = format!("of cluster {}, up to", self.current_timeline());
         self.check_preview(&[&segments]);
         "lost manifest"
     }
 
     /// Restores a cluster that then has no segments, and damages all of its full backups.
     fn damage_a_timeline(&mut self) -> &'static str {
-        self.restore(&self.catalog().newest_point(&self.current()).unwrap());
-        self.write(self.tip().1.keys + 1);
+        self.restore(
+            &self
+                .catalog()
+                .newest_point(&self.current_timeline())
+                .unwrap(),
+        );
+        self.write(self.last_write().1.keys + 1);
         self.back_up(BackupKind::Regular);
-        let (current, at_ms) = (self.current(), self.now_ms);
+        let (current, at_ms) = (self.current_timeline(), self.now_ms);
         Arc::make_mut(&mut self.listing.segments).remove(&current);
         self.switch_recording_off();
         let mut newest = String::new();
@@ -143,10 +157,10 @@ impl World {
             TimelineId::new("migrated"),
             Data {
                 hash: 7,
-                ..self.tip().1
+                ..self.last_write().1
             },
         );
-        self.runs.insert(
+        self.cluster_histories.insert(
             id.clone(),
             ClusterHistory {
                 installation: self.installation,
@@ -168,14 +182,18 @@ impl World {
         "restored import"
     }
 
-    fn stop_recording(&mut self) -> &'static str {
-        self.write(self.tip().1.keys + 1);
+    fn write_with_recording_off(&mut self) -> &'static str {
+        self.write(self.last_write().1.keys + 1);
         assert_eq!(self.catalog().end_of_recording(), None);
         self.switch_recording_off();
-        let end = format!("{}, revision {}:", utc(self.now_ms), self.tip().0);
+        let end = format!(
+            "{}, revision {}:",
+            format_utc(self.now_ms),
+            self.last_write().0
+        );
         assert!(self.catalog().end_of_recording().unwrap().contains(&end));
         let segments = Arc::clone(&self.listing.segments);
-        self.write(self.tip().1.keys + 1);
+        self.write(self.last_write().1.keys + 1);
         self.listing.segments = segments;
         self.back_up(BackupKind::Regular);
         self.check_preview(&[]);
@@ -185,7 +203,7 @@ impl World {
     /// Rewrites all manifests as release 1.1.0 wrote them, without the fields `timeline` and
     /// `kind`.
     fn use_manifests_of_1_1(&mut self) -> &'static str {
-        self.write(self.tip().1.keys + 1);
+        self.write(self.last_write().1.keys + 1);
         for entry in Arc::make_mut(&mut self.listing.backups) {
             let by = if entry.kind == BackupKind::Safety {
                 BackupKind::SAFETY_PREFIX
@@ -206,7 +224,7 @@ impl World {
 
     fn list_incompletely(&mut self) -> &'static str {
         let has_backups_listed = self.rng.bool();
-        let catalog = self.catalog().with(|listing, _, policy| {
+        let catalog = self.catalog().with_change(|listing, _, policy| {
             Arc::make_mut(&mut listing.backups)
                 .retain(|_| has_backups_listed || self.rng.bool());
             (listing.has_backups_listed, listing.has_segments_listed) =
@@ -230,27 +248,30 @@ impl World {
     /// with that key are restorable once the key is back.
     fn miss_a_key(&mut self) -> &'static str {
         let keys = vec![KeyId(8)];
-        self.service.keys.clone_from(&keys);
+        self.service.encryption_key_ids.clone_from(&keys);
         self.run_scheduler();
         for _ in 0..5 {
-            self.write(self.tip().1.keys + 1);
+            self.write(self.last_write().1.keys + 1);
         }
-        let mut expected = self.restorable(&self.current());
-        let first = self.tip().0 - 5;
+        let mut expected = self.restorable_revisions(&self.current_timeline());
+        let first = self.last_write().0 - 5;
         expected.retain(|revision| *revision >= first);
-        self.service.keys = vec![KeyId(9)];
+        self.service.encryption_key_ids = vec![KeyId(9)];
         self.clone().check_preview(&[&self
             .catalog()
-            .with(|_, service, _| service.keys.clone_from(&keys))
-            .newest_point(&self.current())
+            .with_change(|_, service, _| service.encryption_key_ids.clone_from(&keys))
+            .newest_point(&self.current_timeline())
             .unwrap()
             .to_string()]);
         for _ in 0..5 {
-            self.write(self.tip().1.keys + 1);
+            self.write(self.last_write().1.keys + 1);
             self.back_up(BackupKind::Regular);
         }
-        self.service.keys = keys;
-        assert!(self.restorable(&self.current()).is_superset(&expected));
+        self.service.encryption_key_ids = keys;
+        assert!(
+            self.restorable_revisions(&self.current_timeline())
+                .is_superset(&expected)
+        );
         "missing key"
     }
 }

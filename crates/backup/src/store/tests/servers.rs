@@ -8,7 +8,7 @@ use super::*;
 
 /// A shell script that imitates `rclone` on a local disk. Like rclone 1.60, it has no special exit
 /// code for a missing file. Like rclone 1.68, it logs a failed upload only as a notice.
-const RCLONE: &str = r#"#!/bin/sh
+const FAKE_RCLONE_SCRIPT: &str = r#"#!/bin/sh
 for last; do :; done
 root=$(dirname "$0")
 path=$root/${last#nas:}
@@ -28,16 +28,16 @@ lsjson)
     exec find "$path" -type f -printf '{"Path": "%P", "Size": %s, "ModTime": "2026-12-20T00:00:00Z"}\n' ;;
 esac"#;
 
-fn on_disk() -> (TempDir, Store) {
+fn disk_store() -> (TempDir, Store) {
     let directory = tempfile::tempdir().unwrap();
     let url = format!("file://{}", directory.path().display());
     (directory, Store::open(&url, [], "etcd").unwrap())
 }
 
-fn behind_rclone() -> (TempDir, Store) {
+fn rclone_store() -> (TempDir, Store) {
     let directory = tempfile::tempdir().unwrap();
     let binary = directory.path().join("rclone");
-    etcd_launch::write_executable(&binary, RCLONE).unwrap();
+    etcd_launch::write_executable(&binary, FAKE_RCLONE_SCRIPT).unwrap();
     let setting = ("RCLONE".to_owned(), binary.display().to_string());
     (
         directory,
@@ -45,7 +45,7 @@ fn behind_rclone() -> (TempDir, Store) {
     )
 }
 
-fn folders(directory: &TempDir) -> Vec<String> {
+fn backup_folder_names(directory: &TempDir) -> Vec<String> {
     let entries = fs::read_dir(directory.path().join("etcd/c1")).unwrap();
     let mut names: Vec<String> = entries
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
@@ -56,11 +56,11 @@ fn folders(directory: &TempDir) -> Vec<String> {
 
 #[tokio::test]
 async fn a_folder_goes_with_its_backup_even_if_the_archive_is_gone() {
-    for (directory, store) in [on_disk(), behind_rclone()] {
+    for (directory, store) in [disk_store(), rclone_store()] {
         let first = write(&store, b"first", NOW).await;
         let second = write(&store, b"second", NOW + 1000).await;
         store.delete(&first).await.unwrap();
-        assert_eq!(folders(&directory), [second.id.as_str()]);
+        assert_eq!(backup_folder_names(&directory), [second.id.as_str()]);
 
         fs::remove_file(
             directory
@@ -71,19 +71,22 @@ async fn a_folder_goes_with_its_backup_even_if_the_archive_is_gone() {
         )
         .unwrap();
         store.delete(&second).await.unwrap();
-        assert_eq!(folders(&directory), [""; 0]);
+        assert_eq!(backup_folder_names(&directory), [""; 0]);
     }
 }
 
 #[tokio::test]
 async fn small_files_are_read_back() {
-    for (_directory, store) in [on_disk(), behind_rclone()] {
+    for (_directory, store) in [disk_store(), rclone_store()] {
         let written = write(&store, b"data", NOW).await;
         let listed = store.list().await.unwrap();
         assert_eq!(listed, std::slice::from_ref(&written));
 
         store.put_forwarding(&written, "s3://next").await.unwrap();
-        assert_eq!(store.forwarding(&written).await.unwrap(), "s3://next");
+        assert_eq!(
+            store.read_forwarding_url(&written).await.unwrap(),
+            "s3://next"
+        );
 
         let id = StateCopyId {
             installation: "i1".to_owned(),
@@ -96,7 +99,7 @@ async fn small_files_are_read_back() {
 
 #[tokio::test]
 async fn only_old_and_empty_folders_of_backups_are_removed() {
-    for (directory, store) in [on_disk(), behind_rclone()] {
+    for (directory, store) in [disk_store(), rclone_store()] {
         let cluster = directory.path().join("etcd/c1");
         let (with_file, running) = ("20200102-000000", id(NOW));
         for name in ["20200101-000000", with_file, &running, "notes"] {
@@ -104,7 +107,10 @@ async fn only_old_and_empty_folders_of_backups_are_removed() {
         }
         fs::write(cluster.join(with_file).join("other"), "").unwrap();
         assert!(!store.remove_empty_folders(NOW + 1000).await.unwrap());
-        assert_eq!(folders(&directory), [with_file, &running, "notes"]);
+        assert_eq!(
+            backup_folder_names(&directory),
+            [with_file, &running, "notes"]
+        );
     }
 }
 
@@ -112,7 +118,7 @@ async fn only_old_and_empty_folders_of_backups_are_removed() {
 async fn an_aborted_upload_leaves_nothing() {
     let mut data = vec![0; 12 << 20];
     aws_lc_rs::rand::fill(&mut data).unwrap();
-    for (directory, store) in [on_disk(), behind_rclone()] {
+    for (directory, store) in [disk_store(), rclone_store()] {
         let mut writing = store.begin("c1", NOW, 20 << 20).unwrap();
         writing.put(&data).await.unwrap();
         let folder = directory.path().join("etcd/c1").join(id(NOW));
@@ -123,13 +129,13 @@ async fn an_aborted_upload_leaves_nothing() {
         };
         timeout(Duration::from_secs(60), begun).await.unwrap();
         writing.abort().await;
-        assert_eq!(folders(&directory), [""; 0]);
+        assert_eq!(backup_folder_names(&directory), [""; 0]);
     }
 }
 
 #[tokio::test]
 async fn a_refused_upload_has_its_cause_and_spares_the_earlier_file() {
-    let (directory, store) = behind_rclone();
+    let (directory, store) = rclone_store();
     let written = write(&store, b"data", NOW).await;
     fs::write(directory.path().join("full"), "").unwrap();
     let error = store.update(&written).await.unwrap_err().to_string();
@@ -224,7 +230,7 @@ fn the_page_of_a_proxy_that_limits_requests_is_not_quoted() {
 
 #[tokio::test]
 async fn a_trial_leaves_nothing_behind() {
-    for (directory, store) in [on_disk(), behind_rclone()] {
+    for (directory, store) in [disk_store(), rclone_store()] {
         store.test_write_and_read().await.unwrap();
         assert!(!directory.path().join("etcd").exists());
     }
@@ -242,8 +248,8 @@ async fn a_trial_needs_a_write_a_listing_and_a_read_but_no_deletion() {
         ),
         ("deletefile)", "deletefile) exit 1 ;;", None),
     ] {
-        let (directory, store) = behind_rclone();
-        let script = RCLONE.replace(
+        let (directory, store) = rclone_store();
+        let script = FAKE_RCLONE_SCRIPT.replace(
             &format!("\n{command}"),
             &format!("\n{replacement}\nunused)"),
         );

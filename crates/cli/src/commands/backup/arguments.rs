@@ -9,7 +9,7 @@ use etcd_api::requests::keys::{DiffBackup, GetBackupKey, GetKeyHistory, ListBack
 use etcd_api::requests::parse_name;
 use etcd_api::requests::restores::DiscardKeptData;
 
-use super::verification::{verify, verify_once};
+use super::verification::{verify, verify_new_backup};
 use super::{create, delete, drawn, import, listed, pins, retained, save};
 use crate::arguments::flags::{DryRun, OutputFile, Yes};
 use crate::arguments::recovery_point::{RecoveryPointArgs, Time};
@@ -189,7 +189,10 @@ pub(crate) async fn run(
         BackupCommand::Create {
             retained: Some(pod),
             ..
-        } => retained::save(&context.client()?, &pod, &context.waiting(""), output).await,
+        } => {
+            retained::save(&context.client()?, &pod, &context.wait_settings(""), output)
+                .await
+        }
         BackupCommand::Create {
             request, verify, ..
         } => {
@@ -198,7 +201,7 @@ pub(crate) async fn run(
             let mut backup =
                 created.map_err(|failure| hint_at_label(failure, context))?;
             if verify {
-                backup = verify_once(&client, &backup).await?;
+                backup = verify_new_backup(&client, &backup).await?;
             }
             output.data(&backup, drawn)
         }
@@ -272,7 +275,7 @@ pub(crate) async fn run(
             yes,
         } => delete(&context.client()?, &request, dry_run, yes, output).await,
         BackupCommand::DiscardKeptData { request, yes } => {
-            restore::discard(&context.client()?, &request, yes, output).await
+            restore::discard_kept_data(&context.client()?, &request, yes, output).await
         }
     }
 }
@@ -293,7 +296,8 @@ async fn preview(
 /// Adds a hint about `--label` if no service was found under `--name`. Operators easily mistake
 /// `--name` for the name of the backup.
 fn hint_at_label(mut failure: Failure, context: &Context<'_>) -> Failure {
-    if let (Failure::Refused(refusal), Some(name)) = (&mut failure, &context.common.name)
+    if let (Failure::Refused(refusal), Some(name)) =
+        (&mut failure, &context.global_options.name)
         && refusal.is_wrong_address
     {
         refusal.text += &format!(

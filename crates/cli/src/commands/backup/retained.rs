@@ -11,7 +11,8 @@ use crate::output::progress::Row;
 use crate::output::{Output, one_line};
 use etcd_api::Message;
 
-const STILL_SAVING: &str = "the scheduler continues to save the volume. See `status`";
+const STILL_SAVING_MESSAGE: &str =
+    "the scheduler continues to save the volume. See `status`";
 
 /// Whether all retained volumes have been saved already. The scheduler would refuse another request
 /// as having nothing to do, so the CLI reports the earlier result instead.
@@ -34,7 +35,7 @@ pub(super) async fn preview(pod: String, context: &Context<'_>) -> Result<(), Fa
             accepted::dry_run_text(&preview.message)
         });
     }
-    accepted::ask_dry_run(&SaveRetainedVolumes { pod, dry_run: true }, context).await
+    accepted::send_dry_run(&SaveRetainedVolumes { pod, dry_run: true }, context).await
 }
 
 pub(crate) async fn save(
@@ -58,12 +59,14 @@ pub(crate) async fn save(
 
     let polling = client.for_polling();
     let mut after = Vec::new();
-    wait::until(wait_settings, STILL_SAVING, async || {
+    wait::until(wait_settings, STILL_SAVING_MESSAGE, async || {
         let polled = polling.call(&list).await?;
         let in_progress = polled.volumes.iter().filter(|volume| {
             matches!(volume.state, VolumeState::Reading | VolumeState::Saving)
         });
-        let rows: Vec<Row> = in_progress.map(|volume| progress(pod, volume)).collect();
+        let rows: Vec<Row> = in_progress
+            .map(|volume| progress_row(pod, volume))
+            .collect();
         after = merge(std::mem::take(&mut after), polled.volumes);
         Ok(if rows.is_empty() {
             PollResult::Done(())
@@ -73,7 +76,7 @@ pub(crate) async fn save(
     })
     .await?;
 
-    let lines = results(pod, &before.volumes, &after).map_err(Failure::NotDone)?;
+    let lines = result_lines(pod, &before.volumes, &after).map_err(Failure::NotDone)?;
     let mut backups = Vec::new();
     for backup in after.iter().flat_map(|volume| &volume.backups) {
         backups.push(super::get(client, &backup.id).await?);
@@ -98,7 +101,7 @@ fn merge(
     latest
 }
 
-fn progress(pod: &str, volume: &RetainedVolume) -> Row {
+fn progress_row(pod: &str, volume: &RetainedVolume) -> Row {
     let detail = one_line(volume.detail.as_deref().unwrap_or_default());
     Row::working(
         pod,
@@ -109,7 +112,7 @@ fn progress(pod: &str, volume: &RetainedVolume) -> Row {
 
 /// Returns a line of output for the result of each volume. Returns an error unless every volume
 /// that the pod had is reported as saved or empty.
-fn results(
+fn result_lines(
     pod: &str,
     before: &[RetainedVolume],
     after: &[RetainedVolume],
@@ -189,7 +192,7 @@ mod tests {
             ("released", Err("no result")),
             ("of_a_later_release", Err("not saved")),
         ] {
-            let result = results("etcd-1", &before, &[volume("r", state)]);
+            let result = result_lines("etcd-1", &before, &[volume("r", state)]);
             assert_eq!(result.is_ok(), expected.is_ok(), "{state}");
             let text = result.map_or_else(|error| error, |lines| lines.concat());
             assert!(
@@ -197,8 +200,8 @@ mod tests {
                 "{text}"
             );
         }
-        assert!(results("etcd-1", &before, &[]).is_err());
-        assert!(results("etcd-1", &[], &[]).is_err());
+        assert!(result_lines("etcd-1", &before, &[]).is_err());
+        assert!(result_lines("etcd-1", &[], &[]).is_err());
     }
 
     #[test]
@@ -212,7 +215,7 @@ mod tests {
         ] {
             let listed = now.map(|state| volume("r", state)).into_iter().collect();
             let after = merge(vec![volume("r", earlier)], listed);
-            let result = results("etcd-1", &before, &after);
+            let result = result_lines("etcd-1", &before, &after);
             assert_eq!(result.is_ok(), is_success, "{earlier}, then {now:?}");
         }
     }
@@ -221,7 +224,7 @@ mod tests {
     fn one_saved_volume_does_not_excuse_another() {
         let before = [volume("r", "unread"), volume("s", "unread")];
         let after = [volume("r", "saved"), volume("s", "unread")];
-        let error = results("etcd-1", &before, &after).unwrap_err();
+        let error = result_lines("etcd-1", &before, &after).unwrap_err();
         assert!(error.contains("not saved") && error.contains("Saved as backup b"));
     }
 }

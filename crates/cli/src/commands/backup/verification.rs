@@ -7,7 +7,7 @@ use super::{LOOK_EVERY, START_ATTEMPTS, poll, start_when_free};
 use crate::client::Client;
 use crate::client::request::Request;
 use crate::failure::Failure;
-use crate::output::terminal::progress;
+use crate::output::terminal::show_progress_line;
 
 /// How many times the CLI requests a verification again after a restart of the scheduler has
 /// interrupted it.
@@ -24,7 +24,7 @@ pub(super) async fn verify(
 
 /// Waits for the verification that the scheduler starts by itself for a new backup. Requests a
 /// verification only if the scheduler has started none.
-pub(super) async fn verify_once(
+pub(super) async fn verify_new_backup(
     client: &Client,
     created: &Backup,
 ) -> Result<Backup, Failure> {
@@ -46,7 +46,10 @@ fn has_result(backup: &Backup, initial: &Backup) -> bool {
 
 /// Polls the backup until its verification has ended, and returns the backup. If no verification
 /// has run, or a restart of the scheduler has interrupted it, this requests a new one.
-async fn wait_for_end(client: &Client, initial: &Backup) -> Result<Backup, Failure> {
+async fn poll_until_verification_ends(
+    client: &Client,
+    initial: &Backup,
+) -> Result<Backup, Failure> {
     let command = VerifyBackup {
         id: initial.id.clone(),
         dry_run: false,
@@ -55,7 +58,7 @@ async fn wait_for_end(client: &Client, initial: &Backup) -> Result<Backup, Failu
     loop {
         let backup = poll(client, &initial.id).await?;
         if backup.is_being_verified {
-            progress("a task restores the backup");
+            show_progress_line("a task restores the backup");
         } else if has_result(&backup, initial) || backup.verification_failure.is_some() {
             return Ok(backup);
         } else {
@@ -65,7 +68,7 @@ async fn wait_for_end(client: &Client, initial: &Backup) -> Result<Backup, Failu
                 Err(Failure::Refused(busy))
                     if busy.status == 409 && refusals.next().is_some() =>
                 {
-                    progress(&busy.text)
+                    show_progress_line(&busy.text)
                 }
                 Err(failure) if failure.may_pass() && refusals.next().is_some() => {}
                 Err(failure) => return Err(failure),
@@ -81,8 +84,8 @@ async fn wait_for_verification(
     client: &Client,
     initial: &Backup,
 ) -> Result<Backup, Failure> {
-    let backup = wait_for_end(client, initial).await?;
-    progress("");
+    let backup = poll_until_verification_ends(client, initial).await?;
+    show_progress_line("");
     let continuous_error = backup
         .verified_moment
         .as_ref()

@@ -47,7 +47,7 @@ fn names_in(options: &Value) -> Vec<String> {
 impl Description {
     /// Returns the value that the scheduler would get for `option` if DC/OS stored `options`. The
     /// value is normalized so that it can be compared.
-    fn effective(&self, options: &Value, option: &str) -> Option<Value> {
+    fn effective_value(&self, options: &Value, option: &str) -> Option<Value> {
         let default = format!(
             "/properties/{}/default",
             option.replace('.', "/properties/")
@@ -60,7 +60,7 @@ impl Description {
             Some(value) => {
                 let (section, key) = option.split_once('.')?;
                 let mut spelled =
-                    etcd_config::for_package(&json!({section: {key: value}}));
+                    etcd_config::to_package_format(&json!({section: {key: value}}));
                 Some(spelled[section][key].take())
             }
             // The package schema has no defaults for the options that protect data, so an omitted
@@ -74,11 +74,11 @@ impl Description {
 
     /// Returns the names of the options whose value would change if DC/OS stored `new`. Returns
     /// `None` if Cosmos does not report the stored options.
-    pub(super) fn differences(&self, new: &Value) -> Option<Vec<String>> {
+    pub(super) fn changed_options(&self, new: &Value) -> Option<Vec<String>> {
         let stored = self.user_provided_options.as_ref()?;
         let mut names = [names_in(stored), names_in(new)].concat();
         names.retain(|option| {
-            self.effective(stored, option) != self.effective(new, option)
+            self.effective_value(stored, option) != self.effective_value(new, option)
         });
         Some(names)
     }
@@ -134,7 +134,7 @@ impl Description {
     /// its preview would otherwise show no change for those options.
     pub(super) fn with_restored_defaults(&self, new: &Value) -> Value {
         let mut with_defaults = new.clone();
-        for option in self.differences(new).unwrap_or_default() {
+        for option in self.changed_options(new).unwrap_or_default() {
             let is_startup_option = find_option(&option)
                 .is_some_and(|row| row.change.only_at_start && !row.names_a_binary());
             if is_startup_option
@@ -142,7 +142,7 @@ impl Description {
                 && let Some((section, key)) = option.split_once('.')
             {
                 with_defaults = merged(
-                    json!({section: {key: self.effective(new, &option)}}),
+                    json!({section: {key: self.effective_value(new, &option)}}),
                     &with_defaults,
                 );
             }
@@ -181,10 +181,10 @@ mod tests {
             (tls(true), json!({}), true),
             (json!({}), json!({"node": {"of_a_later_package": 1}}), true),
         ] {
-            let differences = description(&stored).differences(&new).unwrap();
+            let differences = description(&stored).changed_options(&new).unwrap();
             assert_eq!(!differences.is_empty(), differs, "{stored} => {new}");
         }
-        assert_eq!(description(&Value::Null).differences(&json!({})), None);
+        assert_eq!(description(&Value::Null).changed_options(&json!({})), None);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use clap::{Arg, Command};
 
 use super::{Call, grammar, parse_command_line};
 
-fn root() -> PathBuf {
+fn repository_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
@@ -28,8 +28,8 @@ fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
     found
 }
 
-fn pages() -> Vec<(PathBuf, String)> {
-    let mut pages = files(&root().join("docs"), "md");
+fn markdown_pages() -> Vec<(PathBuf, String)> {
+    let mut pages = files(&repository_root().join("docs"), "md");
     pages.extend(
         [
             "README.md",
@@ -37,7 +37,7 @@ fn pages() -> Vec<(PathBuf, String)> {
             "CHANGELOG.md",
             "CONTRIBUTING.md",
         ]
-        .map(|name| root().join(name)),
+        .map(|name| repository_root().join(name)),
     );
     let read = |path: PathBuf| {
         let text = fs::read_to_string(&path).unwrap();
@@ -51,7 +51,7 @@ fn pages() -> Vec<(PathBuf, String)> {
 /// use these flags.
 #[test]
 fn etcdctl_gets_its_cluster_from_variables() {
-    for (path, page) in pages() {
+    for (path, page) in markdown_pages() {
         let typed = page.lines().flat_map(|line| line.split('`'));
         for command in typed.filter(|it| it.contains("etcdctl ")) {
             let flags = ["--endpoints", "--cacert", "--cert", "--key="];
@@ -63,7 +63,7 @@ fn etcdctl_gets_its_cluster_from_variables() {
 
 /// Returns the arguments of each CLI invocation in the code blocks and inline code of a Markdown
 /// page.
-fn calls(page: &str) -> Vec<Vec<String>> {
+fn cli_invocations(page: &str) -> Vec<Vec<String>> {
     let page = page
         .replace("\\\n", " ")
         .replace("dcos etcd ", "dcos-etcd ");
@@ -86,7 +86,7 @@ fn calls(page: &str) -> Vec<Vec<String>> {
 }
 
 fn parse_errors(page: &str) -> Vec<String> {
-    let errors = calls(page).into_iter().filter_map(|call| {
+    let errors = cli_invocations(page).into_iter().filter_map(|call| {
         let typed = std::iter::once("dcos-etcd").chain(call.iter().map(String::as_str));
         let error = parse_command_line(&Call::new(typed.map(Into::into))).err()?;
         let is_help_or_version = matches!(
@@ -102,7 +102,7 @@ fn parse_errors(page: &str) -> Vec<String> {
 fn every_command_parses() {
     let wrong = "`dcos etcd frobnicate everything`\n```sh\ndcos-etcd status && dcos-etcd health --fenced\n```";
     assert_eq!(parse_errors(wrong).len(), 2);
-    let errors = pages()
+    let errors = markdown_pages()
         .into_iter()
         .map(|(path, page)| (path, parse_errors(&page)));
     let errors: Vec<_> = errors.filter(|(_, errors)| !errors.is_empty()).collect();
@@ -125,7 +125,7 @@ fn has_anchor(page: &str, anchor: &str) -> bool {
 #[test]
 fn every_link_resolves_with_its_anchor() {
     let mut broken = Vec::new();
-    for (path, page) in pages() {
+    for (path, page) in markdown_pages() {
         let links = page
             .split("](")
             .skip(1)
@@ -193,7 +193,7 @@ fn is_shared(argument: &Arg) -> bool {
     SHARED_FLAGS.contains(&(&argument.to_string(), &help))
 }
 
-fn describe(group: &Command, command_path: &str, page: &mut String) {
+fn append_reference(group: &Command, command_path: &str, page: &mut String) {
     for command in group.get_subcommands().filter(|it| it.get_name() != "help") {
         let level = if command_path.is_empty() { "##" } else { "###" };
         let command_path = format!("{command_path} {}", command.get_name());
@@ -206,7 +206,7 @@ fn describe(group: &Command, command_path: &str, page: &mut String) {
             let flags: Vec<String> = shared.iter().map(|it| format!("`{it}`")).collect();
             *page += &format!("\nShared flags: {}\n", flags.join(", "));
         }
-        describe(command, &command_path, page);
+        append_reference(command, &command_path, page);
     }
 }
 
@@ -222,6 +222,7 @@ fn the_reference_matches_the_grammar() {
     for (flag, help) in SHARED_FLAGS {
         page += &format!("| `{flag}` | {help} |\n");
     }
-    describe(&grammar, "", &mut page);
-    expect_test::expect_file![root().join("docs/reference/cli.md")].assert_eq(&page);
+    append_reference(&grammar, "", &mut page);
+    expect_test::expect_file![repository_root().join("docs/reference/cli.md")]
+        .assert_eq(&page);
 }

@@ -169,7 +169,7 @@ fn every_action_is_the_command_that_it_names() {
         (Action::plan(PlanCommand::Stop, "restore"), "plan stop"),
         (resume_step, "plan resume"),
         (
-            Action::set(&[("node.mem", "512"), ("node.cpus", "2")]),
+            Action::set_options(&[("node.mem", "512"), ("node.cpus", "2")]),
             "update start",
         ),
         (Action::CancelUpdate, "update cancel"),

@@ -15,7 +15,7 @@ use crate::output::one_line;
 
 /// How often a member is compared before a difference is reported. A short-lived lease or v2 key
 /// that exists only between two reads looks like a difference.
-const ATTEMPTS: usize = 3;
+const COMPARISON_ATTEMPTS: usize = 3;
 
 pub(super) struct Members {
     /// The member from which the snapshot is taken, and with which the other members are compared.
@@ -52,7 +52,7 @@ impl Members {
             .flat_map(|names| names.split(','));
         let skipped: Vec<String> = skipped.map(|name| name.trim().to_owned()).collect();
         let (mut responsive, mut errors) = (Vec::new(), Vec::new());
-        for source in Source::all(args)? {
+        for source in Source::from_args(args)? {
             match async { Ok::<_, Failure>(source.connect().await?.status().await?) }
                 .await
             {
@@ -185,10 +185,10 @@ impl Members {
         let other = self.find_url(member).await?;
         let (mut differences, mut last_key_comparison) =
             (Vec::new(), equal_revision.map(|revision| (revision, true)));
-        for _ in 0..ATTEMPTS {
-            let before = read(&self.reference, args).await?;
-            let reading = read(&other, args).await?;
-            let after = read(&self.reference, args).await?;
+        for _ in 0..COMPARISON_ATTEMPTS {
+            let before = read_member(&self.reference, args).await?;
+            let reading = read_member(&other, args).await?;
+            let after = read_member(&self.reference, args).await?;
             differences = reading.differences(&before, &after, true);
             if differences.is_empty() {
                 let has_same_keys = match last_key_comparison {
@@ -212,7 +212,10 @@ impl Members {
     }
 }
 
-async fn read(source: &Source, args: &MigrateArgs) -> Result<MemberReading, Failure> {
+async fn read_member(
+    source: &Source,
+    args: &MigrateArgs,
+) -> Result<MemberReading, Failure> {
     let member = source.connect().await?;
     let revision = member.linearizable_read().await?;
     let mut entries: BTreeMap<_, _> = member.grants().await?.into_iter().collect();
@@ -243,7 +246,7 @@ async fn have_same_keys(
     if hashes.0 == hashes.1 {
         return Ok(true);
     }
-    let (one, other) = (one.read().await?, other.read().await?);
+    let (one, other) = (one.read_database().await?, other.read_database().await?);
     let revision = revision.max(one.compacted).max(other.compacted);
     let digest = one.digest(revision)?;
     Ok(digest.is_some() && digest == other.digest(revision)?)

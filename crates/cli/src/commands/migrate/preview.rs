@@ -3,7 +3,7 @@
 
 use std::{fmt, io};
 
-use etcd_api::keys::{KeyCounts, size};
+use etcd_api::keys::{KeyCounts, format_size};
 use etcd_api::status::ServiceStatus;
 use etcd_keys::migration::MemberReport;
 use etcd_keys::{Database, key_listing};
@@ -67,7 +67,7 @@ pub(super) fn describe_replaced(contents: Option<&Contents>) -> String {
     let amount = match keys {
         Some(0) => return format!("This service: no keys, revision {revision}"),
         Some(keys) => keys.to_string(),
-        None => format!("{} OF", size(database_bytes)),
+        None => format!("{} OF", format_size(database_bytes)),
     };
     format!(
         "This service: {amount} KEYS WILL BE REPLACED, with all that clients have written here (revision {revision})"
@@ -139,7 +139,7 @@ pub(super) fn build(
     }
     required.extend(auth_obstacle(database.has_auth(), options));
     let mut largest = 0;
-    database.keys(0, &mut |_, key| {
+    database.for_each_key(0, &mut |_, key| {
         largest = key
             .current
             .map_or(0, |version| version.stored_bytes)
@@ -193,7 +193,7 @@ impl fmt::Display for Preview {
             formatter,
             "Source: etcd {}, {}, revision {revision}",
             one_line(&self.version),
-            size(self.database_bytes)
+            format_size(self.database_bytes)
         )?;
         writeln!(
             formatter,

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use etcd_admin::external::{Access, Trust};
+use etcd_admin::external::{MemberAccess, Trust};
 use etcd_admin::member::ClientIdentity;
 use etcd_admin::{EtcdError, MemberClient};
 use etcd_api::backups::Backup;
@@ -27,7 +27,7 @@ const CHUNKS_IN_FLIGHT: usize = 64;
 
 /// The URL and credentials of one member of the source cluster.
 #[derive(Clone)]
-pub(super) struct Source(Access);
+pub(super) struct Source(MemberAccess);
 
 impl From<EtcdError> for Failure {
     fn from(error: EtcdError) -> Self {
@@ -38,7 +38,7 @@ impl From<EtcdError> for Failure {
 impl Source {
     /// Returns a `Source` for each URL in `--from`, with the TLS settings and credentials from the
     /// other arguments.
-    pub(super) fn all(args: &MigrateArgs) -> Result<Vec<Self>, Failure> {
+    pub(super) fn from_args(args: &MigrateArgs) -> Result<Vec<Self>, Failure> {
         let trust = match args.cacert.as_deref() {
             Some(file) => Trust::File(file.into()),
             None if args.insecure_skip_tls_verify => Trust::Any,
@@ -57,7 +57,7 @@ impl Source {
         }
         let is_plain = identity.is_none() && matches!(trust, Trust::System);
         let default_scheme = if is_plain { "http" } else { "https" };
-        let template = Source(Access {
+        let template = Source(MemberAccess {
             url: String::new(),
             trust,
             identity,
@@ -76,7 +76,7 @@ impl Source {
 
     /// Returns a `Source` for the member at `url`, with the same credentials as `self`.
     pub(super) fn with_url(&self, url: String) -> Self {
-        Source(Access {
+        Source(MemberAccess {
             url,
             ..self.0.clone()
         })
@@ -114,7 +114,7 @@ impl Source {
 
     /// Reads all data of the member. This uses a snapshot, because a range request over all keys
     /// could exhaust the member's memory.
-    pub(super) async fn read(&self) -> Result<Database, Failure> {
+    pub(super) async fn read_database(&self) -> Result<Database, Failure> {
         parse(self.snapshot().await?).await
     }
 
@@ -204,5 +204,5 @@ async fn parse(
         skips_checksum: true,
         ..ReadFilter::default()
     };
-    keys::parse(DownloadReader::new(snapshot), "the source", &filter).await
+    keys::parse_database(DownloadReader::new(snapshot), "the source", &filter).await
 }

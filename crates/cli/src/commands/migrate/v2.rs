@@ -17,8 +17,8 @@ use crate::failure::Failure;
 
 /// The most v2 keys that are copied in one batch. A batch is written as one transaction, so it must
 /// stay within etcd's default limits.
-const BATCH_KEYS: usize = 100;
-const BATCH_BYTES: usize = 512 << 10;
+const MAX_BATCH_KEYS: usize = 100;
+const MAX_BATCH_BYTES: usize = 512 << 10;
 const REQUEST_OVERHEAD_BYTES: usize = 128;
 
 #[derive(Default, Deserialize)]
@@ -140,12 +140,12 @@ impl Keys {
         Ok(match &self.destination {
             _ if self.nodes.is_empty() => None,
             Destination::V2 if !service_has_v2 => Some("The source has v2 keys. Add --v2-prefix or --skip-v2, or with etcd 3.5 set etcd.enable_v2".to_owned()),
-            Destination::V3Prefix(prefix) if source.has_prefix(prefix).await? => Some(format!("The source has v3 keys below {prefix}. Choose another --v2-prefix")),
+            Destination::V3Prefix(prefix) if source.has_key_with_prefix(prefix).await? => Some(format!("The source has v3 keys below {prefix}. Choose another --v2-prefix")),
             _ => None,
         })
     }
 
-    fn remaining(&self, ttl: Option<i64>) -> Option<i64> {
+    fn remaining_ttl(&self, ttl: Option<i64>) -> Option<i64> {
         Some(ttl? - self.read_at.elapsed().as_secs().cast_signed())
     }
 
@@ -158,7 +158,8 @@ impl Keys {
             .nodes
             .values()
             .filter(|(_, lifetime)| {
-                self.remaining(*lifetime).is_none_or(|seconds| seconds > 0)
+                self.remaining_ttl(*lifetime)
+                    .is_none_or(|seconds| seconds > 0)
             })
             .peekable();
         while nodes.peek().is_some() {
@@ -166,9 +167,10 @@ impl Keys {
             let mut bytes = 0;
             while let Some((node, lifetime)) = nodes.next_if(|(node, _)| {
                 bytes += node.key.len() + node.value.as_ref().map_or(0, String::len);
-                batch.is_empty() || batch.len() < BATCH_KEYS && bytes <= BATCH_BYTES
+                batch.is_empty()
+                    || batch.len() < MAX_BATCH_KEYS && bytes <= MAX_BATCH_BYTES
             }) {
-                let ttl = self.remaining(if prefix.is_some() {
+                let ttl = self.remaining_ttl(if prefix.is_some() {
                     *lifetime
                 } else {
                     node.ttl
@@ -203,7 +205,9 @@ impl Keys {
         // not count as deleted.
         let deleted = self.nodes.iter().filter(|(key, (_, lifetime))| {
             !later.nodes.contains_key(*key)
-                && self.remaining(*lifetime).is_none_or(|seconds| seconds > 1)
+                && self
+                    .remaining_ttl(*lifetime)
+                    .is_none_or(|seconds| seconds > 1)
         });
         written
             .chain(deleted)

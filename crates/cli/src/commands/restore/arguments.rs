@@ -88,7 +88,7 @@ pub(crate) async fn run(
     context: &Context<'_>,
 ) -> Result<(), Failure> {
     if args.keys.all_keys || !args.keys.prefix.is_empty() {
-        let request = args.request_for_keys()?;
+        let request = args.partial_restore_request()?;
         return partial_restore::restore(
             &context.client()?,
             request,
@@ -113,7 +113,7 @@ pub(crate) async fn run(
     super::restore(
         &context.client()?,
         &args,
-        context.waiting(super::PLAN),
+        context.wait_settings(super::PLAN),
         context.output,
     )
     .await
@@ -124,7 +124,7 @@ impl RestoreArgs {
     ///
     /// `--revision` is ambiguous. It selects the revision to restore if neither a backup nor `--at`
     /// is given. Otherwise it means `--unchanged-since`, the revision that a dry run has printed.
-    fn request_for_keys(&self) -> Result<RestoreKeys, Failure> {
+    fn partial_restore_request(&self) -> Result<RestoreKeys, Failure> {
         let time = self.at.time.as_ref();
         let (data_revision, preview_revision) =
             if time.is_none() && self.is_backup_implied {

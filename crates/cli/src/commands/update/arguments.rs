@@ -10,7 +10,7 @@ use etcd_api::requests::parse_name;
 use super::{history, rollout};
 use crate::arguments::flags::Wait;
 use crate::arguments::parse_setting;
-use crate::commands::plans::{self, PlanElementArgs, Verb};
+use crate::commands::plans::{self, ControlAction, PlanElementArgs};
 use crate::commands::{Context, cosmos};
 use crate::failure::Failure;
 
@@ -123,25 +123,27 @@ pub(crate) async fn run(
                 .show(&request, |updates| history::format(&updates))
                 .await;
         }
-        UpdateCommand::PackageVersions => return package_versions(context).await,
+        UpdateCommand::PackageVersions => return show_package_versions(context).await,
         UpdateCommand::Status { plan } => return plans::show(&plan, context).await,
-        UpdateCommand::Pause(part) => (part, Verb::Pause),
+        UpdateCommand::Pause(part) => (part, ControlAction::Pause),
         UpdateCommand::Resume { part, wait } => (
             part,
-            Verb::Resume {
+            ControlAction::Resume {
                 discard_unsaved: false,
                 wait,
             },
         ),
-        UpdateCommand::ForceComplete(part) => (part, Verb::Complete),
-        UpdateCommand::ForceRestart { part, wait } => (part, Verb::Restart(wait)),
+        UpdateCommand::ForceComplete(part) => (part, ControlAction::Complete),
+        UpdateCommand::ForceRestart { part, wait } => {
+            (part, ControlAction::Restart(wait))
+        }
     };
     plans::control(PLAN, part, action, context).await
 }
 
 async fn change_options(args: &UpdateArgs, context: &Context<'_>) -> Result<(), Failure> {
     let (client, output) = (&context.client()?, context.output);
-    let wait_settings = context.waiting(PLAN);
+    let wait_settings = context.wait_settings(PLAN);
     let accepted = if let Some(service) = client.dcos_service() {
         cosmos::update(
             client,
@@ -158,9 +160,10 @@ async fn change_options(args: &UpdateArgs, context: &Context<'_>) -> Result<(), 
         output.answer(&answer, |change| {
             super::told(&change, &started_message, output.paint)
         })?;
-        answer
-            .operation
-            .map_or(rollout::Accepted::Unchanged, rollout::Accepted::ByScheduler)
+        answer.operation.map_or(
+            rollout::OptionsAcceptance::Unchanged,
+            rollout::OptionsAcceptance::ByScheduler,
+        )
     };
     if args.wait.is_set {
         rollout::wait(client, accepted, &wait_settings, output).await?;
@@ -168,7 +171,7 @@ async fn change_options(args: &UpdateArgs, context: &Context<'_>) -> Result<(), 
     Ok(())
 }
 
-async fn package_versions(context: &Context<'_>) -> Result<(), Failure> {
+async fn show_package_versions(context: &Context<'_>) -> Result<(), Failure> {
     let client = context.client()?;
     let Some(service) = client.dcos_service() else {
         let why = "Only services that DC/OS installed have package versions.";

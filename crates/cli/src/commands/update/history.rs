@@ -8,11 +8,11 @@ pub(super) fn format(updates: &[OptionsUpdate]) -> String {
     if updates.is_empty() {
         return "No change of options is recorded.".to_owned();
     }
-    let entries: Vec<String> = updates.iter().map(entry).collect();
+    let entries: Vec<String> = updates.iter().map(format_entry).collect();
     entries.join("\n\n")
 }
 
-fn entry(update: &OptionsUpdate) -> String {
+fn format_entry(update: &OptionsUpdate) -> String {
     let operation = &update.operation;
     let (time, state) = (utc::text(operation.started_at_ms), operation.state.as_str());
     let mut text = format!("{time}  {}  {state}", operation.author);

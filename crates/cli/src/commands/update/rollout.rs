@@ -9,7 +9,7 @@ use etcd_conditions::Code;
 
 use crate::client::Client;
 use crate::client::request::status_request;
-use crate::commands::deployment::{RestartDetection, in_one_line};
+use crate::commands::deployment::{RestartDetection, explanation_as_one_line};
 use crate::commands::wait::{self, PollResult, RECONNECT_TIMEOUT, WaitSettings};
 use crate::commands::{operations, watch};
 use crate::failure::Failure;
@@ -17,7 +17,7 @@ use crate::output::Output;
 use crate::output::progress::Row;
 
 /// How the new options of `update start` were accepted, which determines what `--wait` waits for.
-pub(crate) enum Accepted {
+pub(crate) enum OptionsAcceptance {
     /// The scheduler accepted the options, and started the operation with this ID.
     ByScheduler(String),
     /// The scheduler already had these options. Their rollout may still be in progress.
@@ -36,7 +36,7 @@ pub(crate) enum Accepted {
 
 pub(super) async fn wait(
     client: &Client,
-    mut accepted: Accepted,
+    mut accepted: OptionsAcceptance,
     wait_settings: &WaitSettings,
     output: &Output,
 ) -> Result<(), Failure> {
@@ -44,9 +44,11 @@ pub(super) async fn wait(
     let unfinished_message = "the scheduler has not received the options yet. See the progress with `plan watch update`";
     let id = wait::until(wait_settings, unfinished_message, async || {
         match &mut accepted {
-            Accepted::ByScheduler(id) => return Ok(PollResult::Done(id.clone())),
-            Accepted::Unchanged => {}
-            Accepted::ByCosmos {
+            OptionsAcceptance::ByScheduler(id) => {
+                return Ok(PollResult::Done(id.clone()));
+            }
+            OptionsAcceptance::Unchanged => {}
+            OptionsAcceptance::ByCosmos {
                 restart,
                 old_target_id,
             } => {
@@ -83,7 +85,7 @@ pub(super) async fn wait(
         }),
         ..*wait_settings
     };
-    operations::until_succeeded(client, &id, &remaining_settings).await
+    operations::wait_until_succeeded(client, &id, &remaining_settings).await
 }
 
 /// Returns `None` once a scheduler runs with the options that Cosmos has accepted. Until then,
@@ -96,12 +98,14 @@ async fn poll_delivery(
 ) -> Result<Option<PollResult<String>>, Failure> {
     let has_timed_out = started.elapsed() > RECONNECT_TIMEOUT;
     if let Some(detection) = *restart
-        && let Some(why) = detection.pending(client).await
+        && let Some(why) = detection.pending_reason(client).await
     {
         return Ok(Some(if has_timed_out {
             PollResult::Failed(Failure::GaveUp(why))
         } else {
-            PollResult::Pending(vec![Row::scheduler_away(&in_one_line(&why))])
+            PollResult::Pending(vec![Row::scheduler_unreachable(
+                &explanation_as_one_line(&why),
+            )])
         }));
     }
     *restart = None;
@@ -125,6 +129,6 @@ async fn poll_delivery(
     Ok(Some(if has_timed_out {
         PollResult::Failed(Failure::NotDone(why.to_owned()))
     } else {
-        PollResult::Pending(vec![Row::scheduler_away(why)])
+        PollResult::Pending(vec![Row::scheduler_unreachable(why)])
     }))
 }

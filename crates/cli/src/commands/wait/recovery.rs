@@ -18,14 +18,14 @@ use crate::output::{one_line, phases};
 
 /// How long the status must keep asking for an operator's action before the wait fails. Hosts that
 /// have just returned and members that are starting look like faults for a shorter time.
-const NEEDS_OPERATOR_AFTER: Duration = Duration::from_secs(45);
+const OPERATOR_NEEDED_GRACE_PERIOD: Duration = Duration::from_secs(45);
 
 /// Polls the status until the service is deployed and healthy.
 ///
 /// # Errors
 ///
 /// If the scheduler refuses its options, or `status` has asked for an operator's action for
-/// `NEEDS_OPERATOR_AFTER`. The error has the cause and the next step.
+/// `OPERATOR_NEEDED_GRACE_PERIOD`. The error has the cause and the next step.
 pub(crate) async fn until_healthy(
     client: &Client,
     wait_settings: &WaitSettings,
@@ -55,12 +55,12 @@ pub(crate) async fn until_healthy(
             return Ok(PollResult::Failed(Failure::NotDone(refusal.to_string())));
         }
         match most_urgent(conditions)
-            .filter(|condition_to_fix| has_command(condition_to_fix))
+            .filter(|condition_to_fix| has_operator_action(condition_to_fix))
         {
             None => blocked_since = None,
             Some(condition_to_fix) => {
                 let since = *blocked_since.get_or_insert_with(Instant::now);
-                if since.elapsed() >= NEEDS_OPERATOR_AFTER {
+                if since.elapsed() >= OPERATOR_NEEDED_GRACE_PERIOD {
                     return Ok(PollResult::Failed(Failure::NotDone(format!(
                         "the state is restored, but the service needs an operator: {}",
                         one_line(&condition_to_fix.to_string())
@@ -85,7 +85,7 @@ pub(crate) async fn until_healthy(
 
 /// Whether any remedy of the condition has an action for the operator. Advice without an action
 /// only means that the scheduler is still working.
-fn has_command(condition: &Condition) -> bool {
+fn has_operator_action(condition: &Condition) -> bool {
     let mut remedies = condition.remedies.iter();
     remedies.any(|remedy| !remedy.actions.is_empty())
 }

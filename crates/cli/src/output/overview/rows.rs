@@ -3,7 +3,7 @@
 
 use etcd_api::ServiceStatus;
 use etcd_api::status::{MemberState, PodStatus, Role};
-use etcd_api::summary::{bytes, duration};
+use etcd_api::summary::{bytes, format_duration};
 use etcd_conditions::{Code, Condition};
 
 use super::{Said, role};
@@ -33,14 +33,14 @@ pub(super) fn format_table(
             .filter(|reference| reference.len() < cause.len());
         let mut text = back_reference.unwrap_or_else(|| cause.clone());
         if !text.is_empty() {
-            text.push_str(&timing(status, pod));
+            text.push_str(&timing_suffix(status, pod));
         }
         causes.push((&pod.name, cause));
         let lag = pod.member.as_ref().and_then(|member| member.lag_entries);
         rows.push([
             Cell::plain(&pod.name),
             Cell::plain(role(pod)),
-            state(status, pod, condition.as_ref()),
+            state_cell(status, pod, condition.as_ref()),
             Cell::maybe(pod.host.as_deref()),
             Cell::maybe(pod.etcd_version.as_deref()),
             Cell::maybe(pod.db_size_bytes.map(bytes).as_deref()),
@@ -71,7 +71,11 @@ fn cause(
     if repeats { String::new() } else { text }
 }
 
-fn state(status: &ServiceStatus, pod: &PodStatus, condition: Option<&Condition>) -> Cell {
+fn state_cell(
+    status: &ServiceStatus,
+    pod: &PodStatus,
+    condition: Option<&Condition>,
+) -> Cell {
     let has_fault = condition.is_some_and(Condition::is_fault);
     let is_unhealthy_voter = pod.role == Role::Voter && !pod.healthy;
     let reported = pod.member.as_ref().map(|member| member.state);
@@ -106,7 +110,7 @@ fn restarts(status: &ServiceStatus, pod: &PodStatus) -> Option<String> {
     let member = pod.member.as_ref()?;
     Some(match member.last_restart_ms {
         Some(at) if member.restarts > 0 => {
-            let age = duration(status.at_ms.saturating_sub(at));
+            let age = format_duration(status.at_ms.saturating_sub(at));
             format!("{} ({age} ago)", member.restarts)
         }
         _ => member.restarts.to_string(),
@@ -115,19 +119,22 @@ fn restarts(status: &ServiceStatus, pod: &PodStatus) -> Option<String> {
 
 /// Returns a suffix such as " (for 45 s; replacement in 5 min)": how long the member has been out
 /// of service, and what the scheduler does next.
-fn timing(status: &ServiceStatus, pod: &PodStatus) -> String {
+fn timing_suffix(status: &ServiceStatus, pod: &PodStatus) -> String {
     let now = status.at_ms;
     let mut parts = Vec::new();
     let since = pod.member.as_ref().and_then(|member| member.since_ms);
     if let Some(since) = since.or(pod.down_since_ms).filter(|since| *since < now) {
-        parts.push(format!("for {}", duration(now.saturating_sub(since))));
+        parts.push(format!(
+            "for {}",
+            format_duration(now.saturating_sub(since))
+        ));
     }
     for (at, event) in [
         (pod.failures.retry_at_ms, "next launch"),
         (pod.replaced_from_ms, "replacement"),
     ] {
         if let Some(at) = at.filter(|at| *at > now) {
-            parts.push(format!("{event} in {}", duration(at - now)));
+            parts.push(format!("{event} in {}", format_duration(at - now)));
         }
     }
     if parts.is_empty() {

@@ -9,11 +9,12 @@ use super::*;
 use crate::output::wrap;
 use crate::samples;
 
-const TIMEOUT: &str = "no connection to etcd: tcp connect error: deadline has elapsed";
+const TIMEOUT_ERROR: &str =
+    "no connection to etcd: tcp connect error: deadline has elapsed";
 
 /// Renders the status, and asserts that it fits an 80 by 24 terminal together with the next prompt.
 #[track_caller]
-fn screen(service: &ServiceStatus) -> String {
+fn render_in_terminal(service: &ServiceStatus) -> String {
     let text = wrap::wrap(&status(service, Paint::Plain, false, Some(80)), 80, "");
     assert!(text.lines().count() < 24, "{text}");
     assert!(
@@ -23,7 +24,7 @@ fn screen(service: &ServiceStatus) -> String {
     text
 }
 
-fn of_pod(code: Code, number: usize, cause: &str) -> Condition {
+fn pod_condition(code: Code, number: usize, cause: &str) -> Condition {
     Condition::new(
         code,
         Pod::try_from(format!("etcd-{number}")).unwrap().0,
@@ -31,7 +32,7 @@ fn of_pod(code: Code, number: usize, cause: &str) -> Condition {
     )
 }
 
-fn serving() -> ServiceStatus {
+fn serving_status() -> ServiceStatus {
     let mut service = samples::status();
     for (number, pod) in service.pods.iter_mut().enumerate() {
         pod.member = Some(MemberHealth {
@@ -47,9 +48,10 @@ fn serving() -> ServiceStatus {
 }
 
 /// Changes the status so that member `number` has not responded for 45 s.
-fn silence(service: &mut ServiceStatus, number: usize, state: MemberState) {
+fn make_unresponsive(service: &mut ServiceStatus, number: usize, state: MemberState) {
     let pod = &mut service.pods[number];
-    (pod.healthy, pod.leader, pod.probe_error) = (false, false, Some(TIMEOUT.to_owned()));
+    (pod.healthy, pod.leader, pod.probe_error) =
+        (false, false, Some(TIMEOUT_ERROR.to_owned()));
     (pod.etcd_version, pod.db_size_bytes, pod.raft_index) = (None, None, None);
     let member = pod.member.as_mut().unwrap();
     (member.state, member.lag_entries) = (state, None);
@@ -59,7 +61,7 @@ fn silence(service: &mut ServiceStatus, number: usize, state: MemberState) {
 
 #[test]
 fn a_healthy_cluster_with_failing_backups() {
-    let mut service = serving();
+    let mut service = serving_status();
     service.conditions = vec![
         Condition::of_service(Code::NoStandby, "no standby runs"),
         Condition::of_service(Code::BackupsFail, "the last backup has failed"),
@@ -82,13 +84,13 @@ fn a_healthy_cluster_with_failing_backups() {
         Newest backup: 2023-11-14T22:03:20.000Z, 10 min ago
         Continuous backup: RPO 2 s (the writes that are lost if all members fail)
     "#]]
-    .assert_eq(&screen(&service));
+    .assert_eq(&render_in_terminal(&service));
 }
 
 #[test]
 fn one_fault_with_a_long_cause() {
-    let mut service = serving();
-    silence(&mut service, 2, MemberState::Failing);
+    let mut service = serving_status();
+    make_unresponsive(&mut service, 2, MemberState::Failing);
     let member = service.pods[2].member.as_mut().unwrap();
     (member.restarts, member.last_restart_ms) = (5, Some(service.at_ms - 12_000));
     service.pods[2].replaced_from_ms = Some(service.at_ms + 300_000);
@@ -97,8 +99,8 @@ fn one_fault_with_a_long_cause() {
                  files in the system; the same error was repeated 14 times since the last start of the member";
     let advice = "If `logs etcd-2 --executor` and `logs etcd-2` show no progress, run `pod restart etcd-2`";
     service.conditions = vec![
-        of_pod(Code::Degraded, 2, cause).with([Remedy::manual(advice)]),
-        of_pod(Code::NotHealthy, 2, TIMEOUT),
+        pod_condition(Code::Degraded, 2, cause).with_remedies([Remedy::manual(advice)]),
+        pod_condition(Code::NotHealthy, 2, TIMEOUT_ERROR),
     ];
     expect![[r#"
         Degraded: 2 of 3 voters healthy; cannot tolerate another failure
@@ -117,7 +119,7 @@ fn one_fault_with_a_long_cause() {
         Newest backup: 2023-11-14T22:03:20.000Z, 10 min ago
         Continuous backup: RPO 2 s (the writes that are lost if all members fail)
     "#]]
-    .assert_eq(&screen(&service));
+    .assert_eq(&render_in_terminal(&service));
     let piped = status(&service, Paint::Plain, false, None);
     let row = piped
         .lines()
@@ -128,8 +130,8 @@ fn one_fault_with_a_long_cause() {
 
 #[test]
 fn a_refusal_is_in_the_row_and_never_the_next_step() {
-    let mut service = serving();
-    silence(&mut service, 1, MemberState::Failing);
+    let mut service = serving_status();
+    make_unresponsive(&mut service, 1, MemberState::Failing);
     let mut restart = Remedy::manual("Restart the pod");
     restart.refused = Some("Cannot restart etcd-1: its agent is away".to_owned());
     for (remedies, next_step) in [
@@ -139,8 +141,9 @@ fn a_refusal_is_in_the_row_and_never_the_next_step() {
             Some("Next step: Read the log"),
         ),
     ] {
-        service.conditions = vec![of_pod(Code::Degraded, 1, "hangs").with(remedies)];
-        let text = screen(&service);
+        service.conditions =
+            vec![pod_condition(Code::Degraded, 1, "hangs").with_remedies(remedies)];
+        let text = render_in_terminal(&service);
         assert_eq!(
             text.lines().find(|line| line.starts_with("Next step")),
             next_step
@@ -151,9 +154,9 @@ fn a_refusal_is_in_the_row_and_never_the_next_step() {
 
 #[test]
 fn a_lost_quorum() {
-    let mut service = serving();
-    silence(&mut service, 1, MemberState::Failing);
-    silence(&mut service, 2, MemberState::Failing);
+    let mut service = serving_status();
+    make_unresponsive(&mut service, 1, MemberState::Failing);
+    make_unresponsive(&mut service, 2, MemberState::Failing);
     service.leader = None;
     service.pods[0].healthy = false;
     service.pods[0].alarms = vec!["etcdserver: no leader".to_owned()];
@@ -171,7 +174,8 @@ fn a_lost_quorum() {
             host(number)
         );
         let bring_back = Remedy::manual(format!("Bring back agent {}", host(number)));
-        of_pod(Code::AgentUnreachable, number, &cause).with([bring_back, give_up(number)])
+        pod_condition(Code::AgentUnreachable, number, &cause)
+            .with_remedies([bring_back, give_up(number)])
     };
     let bring_back = Remedy::manual(
         "Bring back 1 of: etcd-1 (agent 192.168.100.101 is unreachable), etcd-2 (agent 192.168.100.102 is \
@@ -182,13 +186,13 @@ fn a_lost_quorum() {
             Code::NoQuorum,
             "no quorum: 1 of 3 voters are up, and 2 are needed",
         )
-        .with([bring_back, give_up(1), give_up(2)]),
+        .with_remedies([bring_back, give_up(1), give_up(2)]),
         unreachable(1),
         unreachable(2),
-        of_pod(Code::Degraded, 0, "has no leader"),
-        of_pod(Code::Degraded, 1, "does not answer"),
-        of_pod(Code::Degraded, 2, "does not answer"),
-        of_pod(Code::NotHealthy, 0, "the member has no leader"),
+        pod_condition(Code::Degraded, 0, "has no leader"),
+        pod_condition(Code::Degraded, 1, "does not answer"),
+        pod_condition(Code::Degraded, 2, "does not answer"),
+        pod_condition(Code::NotHealthy, 0, "the member has no leader"),
         Condition::of_service(Code::Alarm, "etcd-0: etcdserver: no leader"),
     ];
     expect![[r#"
@@ -209,22 +213,22 @@ fn a_lost_quorum() {
         Newest backup: 2023-11-14T22:03:20.000Z, 10 min ago
         Continuous backup: RPO 2 s (the writes that are lost if all members fail)
     "#]]
-    .assert_eq(&screen(&service));
+    .assert_eq(&render_in_terminal(&service));
 }
 
 #[test]
 fn a_scheduler_that_is_cut_off() {
-    let mut service = serving();
+    let mut service = serving_status();
     service.leader = None;
     let advice = "Ask a member with `etcdctl endpoint health` before you restore anything. Then check whether the \
                   hosts are up, and the network, the firewall and the certificates between the scheduler and the members";
     let mut conditions = vec![
         Condition::of_service(Code::ShutOut, "the scheduler reaches no member (timeout)")
-            .with([Remedy::manual(advice)]),
+            .with_remedies([Remedy::manual(advice)]),
     ];
     for number in 0..3 {
-        silence(&mut service, number, MemberState::Unobserved);
-        conditions.push(of_pod(Code::NotHealthy, number, TIMEOUT));
+        make_unresponsive(&mut service, number, MemberState::Unobserved);
+        conditions.push(pod_condition(Code::NotHealthy, number, TIMEOUT_ERROR));
     }
     service.conditions = conditions;
     expect![[r#"
@@ -241,7 +245,7 @@ fn a_scheduler_that_is_cut_off() {
         Newest backup: 2023-11-14T22:03:20.000Z, 10 min ago
         Continuous backup: RPO 2 s (the writes that are lost if all members fail)
     "#]]
-    .assert_eq(&screen(&service));
+    .assert_eq(&render_in_terminal(&service));
 }
 
 #[test]
@@ -258,11 +262,11 @@ fn a_scheduler_that_has_just_started_after_a_restore() {
         });
     }
     service.conditions = Vec::from_iter((0..3).map(|number| {
-        of_pod(Code::Reconciling, number, "waiting for the task's status")
+        pod_condition(Code::Reconciling, number, "waiting for the task's status")
     }));
     service
         .conditions
-        .push(of_pod(Code::MemberChanging, 0, "is not healthy"));
+        .push(pod_condition(Code::MemberChanging, 0, "is not healthy"));
     service.plans[0].name = "restore".to_owned();
     service.plans[0].operation = Some("1".to_owned());
     service.plans[1].status = "STARTING".to_owned();
@@ -279,7 +283,7 @@ fn a_scheduler_that_has_just_started_after_a_restore() {
 
         Newest backup: none since the restore
     "#]]
-    .assert_eq(&screen(&service));
+    .assert_eq(&render_in_terminal(&service));
 }
 
 #[test]
@@ -303,10 +307,10 @@ fn several_faults() {
     bugs.details.push(known_bug.to_owned());
     service.conditions = vec![
         Condition::new(Code::BackOff, pod.0, "launches failed")
-            .with([Remedy::command("Run", Action::RestartPod { pod })]),
+            .with_remedies([Remedy::command("Run", Action::RestartPod { pod })]),
         Condition::new(Code::Degraded, pod.0, "does not run"),
         Condition::of_service(Code::DataDeleted, "etcd-0 runs on deleted files")
-            .with([Remedy::manual("Reset it")]),
+            .with_remedies([Remedy::manual("Reset it")]),
         Condition::new(
             Code::Maintenance,
             Subject::Plan("maintenance".to_owned()),
@@ -335,7 +339,7 @@ fn several_faults() {
 
         Newest backup: none
     "#]]
-    .assert_eq(&screen(&service));
+    .assert_eq(&render_in_terminal(&service));
     expect![[r#"
         Degraded: 2 of 3 voters healthy; cannot tolerate another failure
         Next step: Run `pod restart etcd-2`
@@ -395,19 +399,21 @@ fn sizes() {
 
 #[test]
 fn the_symptoms_of_a_members_cause_are_not_repeated() {
-    let mut service = serving();
-    silence(&mut service, 2, MemberState::Failing);
+    let mut service = serving_status();
+    make_unresponsive(&mut service, 2, MemberState::Failing);
     let repair = || {
         [Remedy::manual(
             "Correct the failure on agent 192.168.100.102",
         )]
     };
     service.conditions = vec![
-        of_pod(Code::VolumeUnusable, 2, "volume unusable: a torn WAL").with(repair()),
-        of_pod(Code::BackOff, 2, "3 launches have failed: a torn WAL").with(repair()),
-        of_pod(Code::Degraded, 2, "does not run: a torn WAL"),
-        of_pod(Code::RepeatedCrashes, 2, "has crashed 3 times: a torn WAL"),
+        pod_condition(Code::VolumeUnusable, 2, "volume unusable: a torn WAL")
+            .with_remedies(repair()),
+        pod_condition(Code::BackOff, 2, "3 launches have failed: a torn WAL")
+            .with_remedies(repair()),
+        pod_condition(Code::Degraded, 2, "does not run: a torn WAL"),
+        pod_condition(Code::RepeatedCrashes, 2, "has crashed 3 times: a torn WAL"),
     ];
-    let text = screen(&service);
+    let text = render_in_terminal(&service);
     assert_eq!(text.matches("a torn WAL").count(), 1, "{text}");
 }

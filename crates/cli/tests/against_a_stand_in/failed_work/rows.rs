@@ -12,19 +12,19 @@ use etcd_api::state_copy::StateRestore;
 use etcd_conditions::{Code, Condition};
 use serde_json::json;
 
-use super::Row;
+use super::FailureCase;
 use super::replies::{
     accepted, backup, key_lines, ok, plan, refused, retained_volume, status, summary,
     target_change,
 };
-use crate::commands::{operation, started};
+use crate::commands::{operation_response, with_operation_header};
 use crate::stand_in::response;
 
-const STATUS: &str = "GET /v1/status";
-const OPERATION: &str = "GET /v1/operations/7";
+const STATUS_ROUTE: &str = "GET /v1/status";
+const OPERATION_ROUTE: &str = "GET /v1/operations/7";
 const STORE_IS_FULL: &str = "the store is full";
 
-pub(super) fn all() -> Vec<Row> {
+pub(super) fn all_cases() -> Vec<FailureCase> {
     let groups = [
         operations(),
         drains(),
@@ -45,7 +45,7 @@ fn options_refused() -> Condition {
 
 /// Returns a case for each combination of a command whose `--wait` polls an operation, and a way in
 /// which the operation can end without success.
-fn operations() -> Vec<Row> {
+fn operations() -> Vec<FailureCase> {
     let commands = [
         ("pod restart", "etcd-0", "POST /v1/pod/etcd-0/restart"),
         ("pod replace", "etcd-0", "POST /v1/pod/etcd-0/replace"),
@@ -88,7 +88,12 @@ fn operations() -> Vec<Row> {
     ];
     let cause = "it has ended so";
     let mut final_replies: Vec<(String, &str)> = ["failed", "cancelled", "superseded"]
-        .map(|state| (operation(state, &format!(r#", "cause": "{cause}""#)), cause))
+        .map(|state| {
+            (
+                operation_response(state, &format!(r#", "cause": "{cause}""#)),
+                cause,
+            )
+        })
         .into();
     // The operation is unknown, as after the scheduler was killed and lost its state.
     final_replies.push((
@@ -108,28 +113,31 @@ fn operations() -> Vec<Row> {
             accepted()
         };
         for (final_reply, cause) in &final_replies {
-            let row = Row::new(command, &format!("{arguments} --wait"), cause)
-                .on("GET /v1/backups/b1", [ok(&backup(Complete, None))])
-                .on("GET /v1/diagnostic", [ok(&Diagnostic::default())])
-                .on(STATUS, [status(|_| {})])
-                .on(route, [started(&reply)])
-                .on(OPERATION, [operation("running", ""), final_reply.clone()]);
+            let row = FailureCase::new(command, &format!("{arguments} --wait"), cause)
+                .with_replies("GET /v1/backups/b1", [ok(&backup(Complete, None))])
+                .with_replies("GET /v1/diagnostic", [ok(&Diagnostic::default())])
+                .with_replies(STATUS_ROUTE, [status(|_| {})])
+                .with_replies(route, [with_operation_header(&reply)])
+                .with_replies(
+                    OPERATION_ROUTE,
+                    [operation_response("running", ""), final_reply.clone()],
+                );
             rows.push(row);
         }
     }
     rows
 }
 
-fn drains() -> Vec<Row> {
+fn drains() -> Vec<FailureCase> {
     let draining = AgentCommandResult {
         host: "h".to_owned(),
         message: "etcd-0 moves".to_owned(),
     };
     vec![
-        Row::new("agent drain", "h --wait", "etcd-0 is paused there")
-            .on("POST /v1/agents/h/drain", [ok(&draining)])
-            .on(STATUS, [status(|_| {})])
-            .on(
+        FailureCase::new("agent drain", "h --wait", "etcd-0 is paused there")
+            .with_replies("POST /v1/agents/h/drain", [ok(&draining)])
+            .with_replies(STATUS_ROUTE, [status(|_| {})])
+            .with_replies(
                 "GET /v1/agents/h/may-delete",
                 [
                     refused("409 Conflict", RETRYABLE_REFUSAL_CODE, "etcd-0 moves"),
@@ -139,9 +147,9 @@ fn drains() -> Vec<Row> {
     ]
 }
 
-fn plans() -> Vec<Row> {
+fn plans() -> Vec<FailureCase> {
     let row = |name: &str, cause, final_reply: String| {
-        Row::new("plan watch", name, cause).on(
+        FailureCase::new("plan watch", name, cause).with_replies(
             &format!("GET /v1/plans/{name}"),
             [plan("IN_PROGRESS", &[], &[]), final_reply],
         )
@@ -160,7 +168,7 @@ fn plans() -> Vec<Row> {
 
 /// Returns cases in which Cosmos accepts the options and Marathon starts a new scheduler, but the
 /// plan `update` still reports the old target configuration as complete.
-fn updates_on_dcos() -> Vec<Row> {
+fn updates_on_dcos() -> Vec<FailureCase> {
     let version = "2027-01-02T10:00:00.000Z";
     let app = json!({"app": {
         "instances": 1, "versionInfo": {"lastConfigChangeAt": version}, "healthChecks": [{}],
@@ -171,27 +179,27 @@ fn updates_on_dcos() -> Vec<Row> {
             status.plans.push(summary("update", "COMPLETE", "old"));
             status.conditions = conditions;
         });
-        Row {
+        FailureCase {
             is_on_dcos: true,
-            ..Row::new(command, arguments, cause)
+            ..FailureCase::new(command, arguments, cause)
         }
-        .on("GET /service/marathon/v2/apps/etcd", [ok(&app)])
-        .on(
+        .with_replies("GET /service/marathon/v2/apps/etcd", [ok(&app)])
+        .with_replies(
             "POST /cosmos/service/describe",
             [ok(&json!({"package": {"version": "1"}}))],
         )
-        .on(
+        .with_replies(
             "POST /v1/configurations/new/announcement",
-            [operation("succeeded", "")],
+            [operation_response("succeeded", "")],
         )
-        .on("GET /v1/configurations/targetId", [ok(&json!(["new"]))])
-        .on("POST /cosmos/service/update", [ok(&json!({}))])
-        .on(
+        .with_replies("GET /v1/configurations/targetId", [ok(&json!(["new"]))])
+        .with_replies("POST /cosmos/service/update", [ok(&json!({}))])
+        .with_replies(
             "GET /v1/configurations/target/options",
             [ok(&json!({"options": {}}))],
         )
-        .on("PUT /v1/configurations/target", [target_change()])
-        .on(STATUS, [status_after_update])
+        .with_replies("PUT /v1/configurations/target", [target_change()])
+        .with_replies(STATUS_ROUTE, [status_after_update])
     };
     let refusal = "node.count is too low";
     vec![
@@ -217,21 +225,21 @@ fn updates_on_dcos() -> Vec<Row> {
     ]
 }
 
-fn backups() -> Vec<Row> {
+fn backups() -> Vec<FailureCase> {
     let create = |command, arguments, cause, final_state: &Backup| {
-        Row::new(command, arguments, cause)
-            .on("POST /v1/backups", [ok(&backup(Running, None))])
-            .on("GET /v1/backups/b1", [ok(final_state)])
+        FailureCase::new(command, arguments, cause)
+            .with_replies("POST /v1/backups", [ok(&backup(Running, None))])
+            .with_replies("GET /v1/backups/b1", [ok(final_state)])
     };
     let complete = backup(Complete, None);
     let verify = |cause, final_state: &Backup| {
-        Row::new("backup verify", "b1", cause)
-            .on("POST /v1/backups/b1/verify", [ok(&complete)])
-            .on("GET /v1/backups/b1", [ok(final_state)])
+        FailureCase::new("backup verify", "b1", cause)
+            .with_replies("POST /v1/backups/b1/verify", [ok(&complete)])
+            .with_replies("GET /v1/backups/b1", [ok(final_state)])
     };
     let import = |cause, final_state: &Backup| {
-        Row::new("backup import", "SNAPSHOT --plain-copy", cause)
-            .on("POST /v1/backups/import", [ok(final_state)])
+        FailureCase::new("backup import", "SNAPSHOT --plain-copy", cause)
+            .with_replies("POST /v1/backups/import", [ok(final_state)])
     };
     let failed = backup(Failed, Some(STORE_IS_FULL));
     let differs = "its keys differ";
@@ -259,13 +267,13 @@ fn backups() -> Vec<Row> {
     ]
 }
 
-fn retained_volumes() -> Vec<Row> {
+fn retained_volumes() -> Vec<FailureCase> {
     const VOLUMES: &str = "GET /v1/pod/etcd-0/retained-volumes";
     let save = |cause| {
-        Row::new("backup create", "--retained etcd-0", cause)
-            .on("POST /v1/pod/etcd-0/retained-volumes/save", [accepted()])
+        FailureCase::new("backup create", "--retained etcd-0", cause)
+            .with_replies("POST /v1/pod/etcd-0/retained-volumes/save", [accepted()])
     };
-    vec![save(STORE_IS_FULL).on(
+    vec![save(STORE_IS_FULL).with_replies(
         VOLUMES,
         [
             retained_volume(VolumeState::Unread, ""),
@@ -275,12 +283,13 @@ fn retained_volumes() -> Vec<Row> {
 }
 
 /// Returns cases for the commands that wait while the scheduler builds or reads a database.
-fn reads() -> Vec<Row> {
+fn reads() -> Vec<FailureCase> {
     let cause = "a segment is missing";
     let building = KeyLine::Waiting("building the backup".to_owned());
     let failed = key_lines(&[building.clone(), KeyLine::Failed(cause.to_owned())]);
     let row = |command, arguments, path| {
-        Row::new(command, arguments, cause).on(&format!("GET {path}"), [failed.clone()])
+        FailureCase::new(command, arguments, cause)
+            .with_replies(&format!("GET {path}"), [failed.clone()])
     };
     let not_built = Backup {
         content: Some(BackupContent::default()),
@@ -294,29 +303,33 @@ fn reads() -> Vec<Row> {
         row("backup diff", "b1", "/v1/backups/b1/diff"),
         row("backup history", "key", "/v1/backups/history"),
         row("backup download", "b1 FILE", "/v1/backups/b1/keys")
-            .on("GET /v1/backups/b1", [ok(&not_built)]),
+            .with_replies("GET /v1/backups/b1", [ok(&not_built)]),
         row("usage", "", "/v1/usage"),
-        Row::new("usage", "", "it is truncated")
-            .on("GET /v1/usage", [key_lines(&[building])]),
-        Row::new("snapshot save", "FILE", "wrong checksum")
-            .on("GET /v1/snapshot", [without_checksum]),
+        FailureCase::new("usage", "", "it is truncated")
+            .with_replies("GET /v1/usage", [key_lines(&[building])]),
+        FailureCase::new("snapshot save", "FILE", "wrong checksum")
+            .with_replies("GET /v1/snapshot", [without_checksum]),
     ]
 }
 
 /// Returns cases for `restore` without `--wait`, which still waits until the members stop.
-fn restores() -> Vec<Row> {
-    let preparing = operation("running", r#", "progress": {"stage": "preparing"}"#);
+fn restores() -> Vec<FailureCase> {
+    let preparing =
+        operation_response("running", r#", "progress": {"stage": "preparing"}"#);
     let row = |state, cause| {
-        Row::new("restore", "b1 --yes", cause)
-            .on("GET /v1/backups/b1", [ok(&backup(Complete, None))])
-            .on("GET /v1/diagnostic", [ok(&Diagnostic::default())])
-            .on("POST /v1/plans/restore/start", [started(&accepted())])
-            .on(STATUS, [status(|_| {})])
-            .on(
-                OPERATION,
+        FailureCase::new("restore", "b1 --yes", cause)
+            .with_replies("GET /v1/backups/b1", [ok(&backup(Complete, None))])
+            .with_replies("GET /v1/diagnostic", [ok(&Diagnostic::default())])
+            .with_replies(
+                "POST /v1/plans/restore/start",
+                [with_operation_header(&accepted())],
+            )
+            .with_replies(STATUS_ROUTE, [status(|_| {})])
+            .with_replies(
+                OPERATION_ROUTE,
                 [
                     preparing.clone(),
-                    operation(state, &format!(r#", "cause": "{cause}""#)),
+                    operation_response(state, &format!(r#", "cause": "{cause}""#)),
                 ],
             )
     };
@@ -327,7 +340,7 @@ fn restores() -> Vec<Row> {
     ]
 }
 
-fn recoveries() -> Vec<Row> {
+fn recoveries() -> Vec<FailureCase> {
     let preview = KeyLine::Preview(PrefixPreview {
         order: PrefixOrder {
             skip_leased: true,
@@ -345,20 +358,20 @@ fn recoveries() -> Vec<Row> {
         ..PartialRestore::default()
     };
     let state_restore = |arguments, cause, status_after_restore: String| {
-        Row::new("state restore", arguments, cause)
-            .on("POST /v1/state/restore", [ok(&StateRestore::default())])
-            .on(STATUS, [status_after_restore])
+        FailureCase::new("state restore", arguments, cause)
+            .with_replies("POST /v1/state/restore", [ok(&StateRestore::default())])
+            .with_replies(STATUS_ROUTE, [status_after_restore])
     };
     vec![
-        Row::new("restore", "b1 --prefix /app --yes --wait", STORE_IS_FULL)
-            .on(
+        FailureCase::new("restore", "b1 --prefix /app --yes --wait", STORE_IS_FULL)
+            .with_replies(
                 "POST /v1/backups/b1/restore",
                 [
                     key_lines(&[preview, KeyLine::End {}]),
                     ok(&PartialRestore::default()),
                 ],
             )
-            .on("GET /v1/partial-restore", [ok(&failed)]),
+            .with_replies("GET /v1/partial-restore", [ok(&failed)]),
         state_restore(
             "--yes --wait",
             "node.count is too low",
@@ -374,7 +387,7 @@ fn recoveries() -> Vec<Row> {
         ),
         // The later steps of `migrate` need a real source cluster, so the system tests cover them.
         // Its restore step is covered by the cases for `restore`.
-        Row::new(
+        FailureCase::new(
             "migrate",
             "--from http://127.0.0.1:1 --yes",
             "cannot read the source",

@@ -4,7 +4,7 @@
 
 use etcd_launch::SlotName;
 
-use super::{is_changing_membership, is_on, leaves_agent, pods_on};
+use super::{is_changing_membership, is_on_host, leaves_agent, pods_on};
 use crate::health::assess;
 use crate::model::Model;
 use crate::model::offer::{Hostname, ReservationId};
@@ -16,7 +16,7 @@ use crate::waiting::Cause;
 
 /// Why a host may not be deleted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum HostNeeded {
+pub enum HostDeletionBlocker {
     /// The host has a member, and has not been drained.
     #[error("{0} has its member there, so the host needs `agent drain` first")]
     HasMember(SlotName),
@@ -25,7 +25,7 @@ pub enum HostNeeded {
         "{0} stays there with its data, and its etcd is stopped. Add an agent, run \
          `debug pod resume {0}`, and drain the host again"
     )]
-    HasStopped(SlotName),
+    HasStoppedMember(SlotName),
     /// The replacement of the host's member was abandoned.
     #[error("{pod} is still there: {why}")]
     NotMoved { pod: SlotName, why: String },
@@ -36,15 +36,15 @@ pub enum HostNeeded {
     HasKeptVolume(SlotName),
     /// Mesos does not list the agent. The name may be mistyped.
     #[error("Mesos lists no agent {0}, so nothing is known of that host")]
-    NotListed(Hostname),
+    AgentNotListed(Hostname),
     /// The scheduler has no list of agents from the master.
     #[error(
         "the Mesos master does not list its agents, so it is not known what is there"
     )]
-    NothingListed,
+    NoAgentList,
     /// The member is leaving the host.
     #[error("waiting until {pod} has moved to another agent{}", reason_suffix(why))]
-    Moves {
+    MemberIsMoving {
         pod: SlotName,
         /// What the move is waiting for, if that is known.
         why: Option<String>,
@@ -62,7 +62,7 @@ pub enum HostNeeded {
     /// The scheduler is not connected to the master, or the agent has not re-registered since the
     /// last master failover.
     #[error("waiting until the Mesos master says what is reserved there")]
-    NothingReported,
+    ReservationsNotReported,
     /// The host is empty, but the other members are not all healthy yet.
     #[error("nothing of this service is there. But before the next step: {0}")]
     OthersNotHealthy(Cause),
@@ -73,21 +73,21 @@ fn reason_suffix(why: &Option<String>) -> String {
     why.unwrap_or_default()
 }
 
-impl HostNeeded {
+impl HostDeletionBlocker {
     /// Whether this obstacle may clear without an operator's action, so that waiting makes sense.
     pub fn may_clear_by_itself(&self) -> bool {
         match self {
-            HostNeeded::HasMember(_)
-            | HostNeeded::HasStopped(_)
-            | HostNeeded::NotMoved { .. }
-            | HostNeeded::HasKeptVolume(_)
-            | HostNeeded::NotListed(_)
-            | HostNeeded::NothingListed => false,
-            HostNeeded::Moves { .. }
-            | HostNeeded::HasOldVolume(_)
-            | HostNeeded::HasReservation(_)
-            | HostNeeded::NothingReported
-            | HostNeeded::OthersNotHealthy(_) => true,
+            HostDeletionBlocker::HasMember(_)
+            | HostDeletionBlocker::HasStoppedMember(_)
+            | HostDeletionBlocker::NotMoved { .. }
+            | HostDeletionBlocker::HasKeptVolume(_)
+            | HostDeletionBlocker::AgentNotListed(_)
+            | HostDeletionBlocker::NoAgentList => false,
+            HostDeletionBlocker::MemberIsMoving { .. }
+            | HostDeletionBlocker::HasOldVolume(_)
+            | HostDeletionBlocker::HasReservation(_)
+            | HostDeletionBlocker::ReservationsNotReported
+            | HostDeletionBlocker::OthersNotHealthy(_) => true,
         }
     }
 }
@@ -97,17 +97,22 @@ impl HostNeeded {
 /// # Errors
 ///
 /// What still needs the host, or which information is missing.
-pub fn validate_host_deletion(model: &Model, host: &Hostname) -> Result<(), HostNeeded> {
+pub fn validate_host_deletion(
+    model: &Model,
+    host: &Hostname,
+) -> Result<(), HostDeletionBlocker> {
     let state = &model.state;
     if let Some(pod) = pods_on(state, host).first() {
         return Err(obstacle_for_slot(*pod, &state.slots()[*pod]));
     }
     let mut old = state.left_volumes().iter();
-    if let Some(old) = old.find(|old| is_on(old.placement(), host)) {
-        return Err(match state.kept_for_operator().any(|it| it == old) {
-            true => HostNeeded::HasKeptVolume(old.pod().slot()),
-            false => HostNeeded::HasOldVolume(old.pod().slot()),
-        });
+    if let Some(old) = old.find(|old| is_on_host(old.placement(), host)) {
+        return Err(
+            match state.volumes_retained_for_operator().any(|it| it == old) {
+                true => HostDeletionBlocker::HasKeptVolume(old.pod().slot()),
+                false => HostDeletionBlocker::HasOldVolume(old.pod().slot()),
+            },
+        );
     }
     check_nothing_reserved(model, host)?;
     let turn = Turn {
@@ -116,48 +121,51 @@ pub fn validate_host_deletion(model: &Model, host: &Hostname) -> Result<(), Host
         identify_initial_members: |_, _| Err(String::new()),
     };
     match why_not_healthy(&Draft::new(&assess(model), &turn)) {
-        Some(why) => Err(HostNeeded::OthersNotHealthy(why)),
+        Some(why) => Err(HostDeletionBlocker::OthersNotHealthy(why)),
         None => Ok(()),
     }
 }
 
-fn obstacle_for_slot(index: SlotName, slot: &Slot) -> HostNeeded {
+fn obstacle_for_slot(index: SlotName, slot: &Slot) -> HostDeletionBlocker {
     let name = index.current();
-    if leaves_agent(index, slot) || slot.notes().host_gone {
-        HostNeeded::Moves {
+    if leaves_agent(index, slot) || slot.reservation_flags().host_gone {
+        HostDeletionBlocker::MemberIsMoving {
             pod: name,
             why: None,
         }
     } else if slot.paused().is_some() {
-        HostNeeded::HasStopped(name)
-    } else if let Some(why) = slot.replacement().given_up().cloned() {
-        HostNeeded::NotMoved { pod: name, why }
+        HostDeletionBlocker::HasStoppedMember(name)
+    } else if let Some(why) = slot.replacement().given_up_reason().cloned() {
+        HostDeletionBlocker::NotMoved { pod: name, why }
     } else {
-        HostNeeded::HasMember(name)
+        HostDeletionBlocker::HasMember(name)
     }
 }
 
 /// Checks that the master lists no reservation of this service on the host. The persisted state
 /// alone is no proof, because it may have been lost and rebuilt at some point.
-fn check_nothing_reserved(model: &Model, host: &Hostname) -> Result<(), HostNeeded> {
+fn check_nothing_reserved(
+    model: &Model,
+    host: &Hostname,
+) -> Result<(), HostDeletionBlocker> {
     if model.session().is_none() {
-        return Err(HostNeeded::NothingReported);
+        return Err(HostDeletionBlocker::ReservationsNotReported);
     }
     let Some(agents) = &model.observed.agents else {
-        return Err(HostNeeded::NothingListed);
+        return Err(HostDeletionBlocker::NoAgentList);
     };
     let mut agents = agents.values().filter(|it| it.is_named(host)).peekable();
     if agents.peek().is_none() {
-        return Err(HostNeeded::NotListed(host.clone()));
+        return Err(HostDeletionBlocker::AgentNotListed(host.clone()));
     }
     for agent in agents {
         // Every agent has resources, so an empty list means that the agent has not reported them.
         if agent.reservations.is_empty() {
-            return Err(HostNeeded::NothingReported);
+            return Err(HostDeletionBlocker::ReservationsNotReported);
         }
         // Only the reservations of a service with this name have an ID.
         if let Some(id) = agent.reservations.keys().find_map(|of| of.id.clone()) {
-            return Err(HostNeeded::HasReservation(id));
+            return Err(HostDeletionBlocker::HasReservation(id));
         }
     }
     Ok(())

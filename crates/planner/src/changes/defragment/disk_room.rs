@@ -62,7 +62,7 @@ pub(crate) fn note(model: &mut Model, report: &RoomReport, now: Timestamp) {
         };
         model.update_seen(index, |it| it.disk_space_report = Some(room));
         if log_end.is_some() {
-            crate::changes::agents::note_returned(model, index);
+            crate::changes::agents::clear_host_gone(model, index);
         }
         if report.is_paused
             && of_member.is_some()

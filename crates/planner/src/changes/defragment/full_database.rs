@@ -65,7 +65,7 @@ pub(super) fn unsteady_room(draft: &Draft<'_>) -> Option<Timestamp> {
         .into_iter()
         .filter(|voter| draft.status(*voter).is_serving());
     let since = voters.map(|voter| {
-        let seen = draft.model.seen(voter).in_use;
+        let seen = draft.model.seen(voter).db_bytes_in_use;
         seen.map_or(now, |(_, since)| since).max(compacted)
     });
     let steady_at = since.max()?.plus(ROOM_IS_STEADY_AFTER);

@@ -8,7 +8,7 @@ mod policy;
 
 use std::time::Duration;
 
-use policy::{Action, Alarm, Database, Facts, FailedRound};
+use policy::{Action, DatabaseState, FailedRound, NoSpaceAlarm, PolicyInputs};
 
 use super::{ask, end, is_begun};
 use crate::health::{alarms, defragmenting, quorum};
@@ -56,7 +56,7 @@ pub(super) fn advance(draft: &mut Draft<'_>) {
         end(draft, None);
         draft.state.maintenance_mut().reclaim.round = None;
     }
-    match policy::decide(&facts(draft)) {
+    match policy::decide(&policy_inputs(draft)) {
         None => {}
         Some(Action::Compact {
             revision,
@@ -94,12 +94,12 @@ fn begin_round(draft: &mut Draft<'_>) {
     reclaim.compaction = None;
 }
 
-fn facts(draft: &Draft<'_>) -> Facts {
+fn policy_inputs(draft: &Draft<'_>) -> PolicyInputs {
     let (model, now) = (draft.model, draft.now());
     let reclaim = &draft.state.maintenance().reclaim;
     let restore = draft.state.restore();
     let raised_alarms = alarms::raised(model);
-    let alarm = alarm(draft);
+    let alarm = nospace_alarm(draft);
     // A round blocks the policy only until it has compacted, unless NOSPACE is raised. It can then
     // wait for a member for days, while the history grows again.
     let free_space_request = draft.state.maintenance().free_space();
@@ -112,55 +112,60 @@ fn facts(draft: &Draft<'_>) -> Facts {
         || raised_alarms
             .iter()
             .any(|alarm| alarm.kind == AlarmKind::Corrupt);
-    Facts {
+    PolicyInputs {
         is_enabled: !model.target.keeps_history,
         is_busy,
         alarm,
         has_auto_compaction: model.target.tuning.auto_compaction.is_some(),
         client_compacted_ago: reclaim.client_compacted_at.map(|at| now.since(at)),
         is_backing_off: reclaim.failures.retry_at.is_some_and(|at| now < at),
-        database: database(draft),
-        last: reclaim.compaction.filter(|last| last.is_done),
+        database: database_state(draft),
+        last_compaction: reclaim.compaction.filter(|last| last.is_done),
     }
 }
 
-fn alarm(draft: &Draft<'_>) -> Option<Alarm> {
+fn nospace_alarm(draft: &Draft<'_>) -> Option<NoSpaceAlarm> {
     let model = draft.model;
     if alarms::of_members(model, &AlarmKind::NoSpace).is_empty() {
         return None;
     }
     let limit = max_size_with_headroom(model);
     let mut readings = model.all_readings();
-    let newest = model.observed.revisions.latest().map(|(_, it)| it.newest);
+    let newest = model
+        .observed
+        .revisions
+        .latest()
+        .map(|(_, it)| it.newest_revision);
     let last = draft.state.maintenance().reclaim.round;
     let voters = quorum::voters(&draft.state);
-    Some(Alarm {
+    Some(NoSpaceAlarm {
         has_unsafe_version: defragmenting::unsafe_version(model, voters).is_some(),
         fits_quota: readings.all(|(_, it)| it.db_size_bytes() <= limit),
         failed_round: last.map(|last| FailedRound {
             count: last.count,
-            begun_ago: draft.now().since(last.since),
+            time_since_start: draft.now().since(last.since),
             has_failed_to_compact: last.has_failed_to_compact,
             has_deletions_since: last.revision.is_some() && newest > last.revision,
         }),
     })
 }
 
-fn database(draft: &Draft<'_>) -> Option<Database> {
+fn database_state(draft: &Draft<'_>) -> Option<DatabaseState> {
     let (log, now) = (&draft.model.observed.revisions, draft.now());
     let (at, reading) = log.latest()?;
-    if now.since(at) > MAX_READING_AGE || !is_of_cluster(&draft.state, &reading) {
+    if now.since(at) > MAX_READING_AGE || !is_from_current_cluster(&draft.state, &reading)
+    {
         return None;
     }
     let (in_use, quota) = fullest_voter_usage(draft.model)?;
-    Some(Database {
+    Some(DatabaseState {
         quota,
         in_use,
         growth_per_minute: log.growth_per_minute(now, in_use),
-        oldest: reading.oldest,
-        newest: reading.newest,
-        newest_aged: log.last_old_revision(now),
-        recorded: reading.recorded,
+        oldest_revision: reading.oldest_revision,
+        newest_revision: reading.newest_revision,
+        newest_old_revision: log.last_old_revision(now),
+        last_backed_up_revision: reading.last_backed_up_revision,
         is_restoring_prefix: reading.is_restoring_prefix,
     })
 }
@@ -181,7 +186,7 @@ fn max_size_with_headroom(model: &Model) -> u64 {
     model.target.tuning.quota_backend_bytes / 100 * alarms::ROOMY_BELOW_PERCENT
 }
 
-fn is_of_cluster(state: &PersistedState, reading: &HistoryReading) -> bool {
+fn is_from_current_cluster(state: &PersistedState, reading: &HistoryReading) -> bool {
     let cluster = state.cluster().incarnation();
     cluster.is_some_and(|cluster| cluster.cluster_id == reading.cluster_id)
 }
@@ -230,7 +235,7 @@ fn track_round(draft: &mut Draft<'_>) {
             automatic_round.has_failed_to_compact = is_uncompacted;
             // A fast writer can raise the next alarm before the scheduler sees this one clear, so a
             // round that freed enough space counts as a success too.
-            is_settled |= has_made_space(round, max_size_with_headroom(model));
+            is_settled |= has_freed_enough_space(round, max_size_with_headroom(model));
         } else if !has_begun && (is_alarm_gone || model.target.keeps_history) {
             maintenance.round = None;
             draft
@@ -269,14 +274,14 @@ fn is_round_superfluous(draft: &Draft<'_>) -> bool {
         .is_some_and(|it| it.compacted.is_some());
     // The members may be about to restart with a smaller quota, which would immediately start
     // another round.
-    let fits_quota = alarm(draft).is_none_or(|alarm| alarm.fits_quota);
+    let fits_quota = nospace_alarm(draft).is_none_or(|alarm| alarm.fits_quota);
     let mut voters = quorum::voters(state).into_iter();
     let all_have_space =
         voters.all(|pod| alarms::seen_with_space(model, state, pod).is_some());
     has_compacted && has_pending_step && !is_busy && fits_quota && all_have_space
 }
 
-fn has_made_space(round: &Round, limit: u64) -> bool {
+fn has_freed_enough_space(round: &Round, limit: u64) -> bool {
     let is_small = |stage: &Stage| matches!(stage, Stage::Done { size_after: Some(size), .. } if *size <= limit);
     round.space.is_some() && round.steps.values().all(|step| is_small(&step.stage))
 }
@@ -290,7 +295,7 @@ pub(crate) fn record_reading(
 ) {
     let now = model.clock;
     let is_current = now.since(started_at) <= MAX_READING_AGE;
-    if !is_current || !is_of_cluster(&model.state, &reading) {
+    if !is_current || !is_from_current_cluster(&model.state, &reading) {
         return;
     }
     let in_use = fullest_voter_usage(model).map(|(in_use, _)| in_use);
@@ -312,16 +317,21 @@ pub(crate) fn record_reading(
     if let Some(round) = &mut reclaim.round
         && started_at > round.since
     {
-        round.revision.get_or_insert(reading.newest);
+        round.revision.get_or_insert(reading.newest_revision);
     }
     // The first reading is only a baseline, because it does not show when its compaction happened.
     // A restored cluster starts out compacted.
-    if reading.oldest <= *reclaim.oldest_revision.get_or_insert(reading.oldest) {
+    if reading.oldest_revision
+        <= *reclaim
+            .oldest_revision
+            .get_or_insert(reading.oldest_revision)
+    {
         return;
     }
-    reclaim.oldest_revision = Some(reading.oldest);
+    reclaim.oldest_revision = Some(reading.oldest_revision);
     if let Some(own) = &mut reclaim.compaction
-        && (0..=MAX_COMPACTION_SHORTFALL).contains(&(own.revision - reading.oldest))
+        && (0..=MAX_COMPACTION_SHORTFALL)
+            .contains(&(own.revision - reading.oldest_revision))
     {
         // The compaction is the scheduler's own. Its result may have been lost in a scheduler
         // restart.
@@ -353,6 +363,6 @@ pub(super) fn record_outcome(reclaim: &mut Reclaim, outcome: &Outcome, now: Time
             compaction.is_done = true;
             reclaim.failures = Failures::default();
         }
-        Outcome::Failed { why } => reclaim.failures.note(why, now),
+        Outcome::Failed { why } => reclaim.failures.record(why, now),
     }
 }

@@ -27,7 +27,9 @@ use crate::copies::idle;
 use crate::health::{assess, member_list, newer_members, other_clusters, quorum};
 use crate::members::peer_url::is_same_address;
 use crate::model::Model;
-use crate::model::adoption::{FoundReservation, FoundService, FoundTask, NotAdopted};
+use crate::model::adoption::{
+    AdoptionRefusal, FoundReservation, FoundService, FoundTask,
+};
 use crate::model::observed::{MemberAnswer, MemberSeen};
 use crate::model::offer::{Hostname, Offer};
 use crate::model::overrides::{PlanName, PlanPart};
@@ -51,14 +53,17 @@ pub fn adopt(
     found: &FoundService,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
-) -> Result<PersistedState, NotAdopted> {
+) -> Result<PersistedState, AdoptionRefusal> {
     if newest_answer(&found.answers)?.is_none() {
         validate_volumes(found, target)?;
     }
-    adopt_remaining(found, (target_id, target), now)
+    adopt_allowing_minority(found, (target_id, target), now)
 }
 
-fn validate_volumes(found: &FoundService, target: &Target) -> Result<(), NotAdopted> {
+fn validate_volumes(
+    found: &FoundService,
+    target: &Target,
+) -> Result<(), AdoptionRefusal> {
     let has_volume = |pod: &SlotName| {
         found
             .reservations
@@ -73,7 +78,7 @@ fn validate_volumes(found: &FoundService, target: &Target) -> Result<(), NotAdop
         return Ok(());
     }
     let is_running = !found.tasks.is_empty();
-    Err(NotAdopted::VolumesMissing {
+    Err(AdoptionRefusal::VolumesMissing {
         volumes: missing.join(", "),
         running: is_running.then(|| found.framework_id.clone()),
     })
@@ -85,30 +90,30 @@ fn validate_volumes(found: &FoundService, target: &Target) -> Result<(), NotAdop
 /// # Errors
 ///
 /// Why the service cannot be adopted. Its members keep running.
-pub fn adopt_remaining(
+pub fn adopt_allowing_minority(
     found: &FoundService,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
-) -> Result<PersistedState, NotAdopted> {
+) -> Result<PersistedState, AdoptionRefusal> {
     validate_version(&found.answers, target)?;
     let mut state = PersistedState::adopting(target_id.clone(), found, now);
     if target.tls.has_certificates() {
-        state.doubt_authentication();
+        state.mark_authentication_uncertain();
     }
     let Some(newest) = newest_answer(&found.answers)? else {
         adopt_without_quorum(&mut state, found, (target_id, target), now);
         return Ok(state);
     };
     adopt_with_quorum(&mut state, found, newest, (target_id, target), now)?;
-    match needed_count(&state, target) {
-        Some(count) => Err(NotAdopted::MoreMembers(count)),
+    match required_node_count(&state, target) {
+        Some(count) => Err(AdoptionRefusal::MoreMembers(count)),
         None => Ok(state),
     }
 }
 
 /// Returns the `node.count` that would keep all adopted members. Returns `None` if the target
 /// already keeps them, or allows a scale-in.
-fn needed_count(state: &PersistedState, target: &Target) -> Option<u16> {
+fn required_node_count(state: &PersistedState, target: &Target) -> Option<u16> {
     let count = state.slots().names().map(|name| name.pod().0 + 1).max()?;
     if count <= target.members || target.allow_scale_in {
         return None;
@@ -119,10 +124,11 @@ fn needed_count(state: &PersistedState, target: &Target) -> Option<u16> {
 
 /// Returns why the adoption cannot finish although the members have regained their quorum: there
 /// are more of them than `node.count`. They keep serving meanwhile.
-pub(crate) fn obstacle(model: &Model) -> Option<NotAdopted> {
-    let count = model.inventory.needed_count?;
+pub(crate) fn obstacle(model: &Model) -> Option<AdoptionRefusal> {
+    let count = model.inventory.required_node_count?;
     let has_quorum = member_list::is_any_confirmed(model);
-    (model.state.is_adopting() && has_quorum).then_some(NotAdopted::MoreMembers(count))
+    (model.state.is_adopting() && has_quorum)
+        .then_some(AdoptionRefusal::MoreMembers(count))
 }
 
 /// Fills the state from a member list that a quorum has confirmed.
@@ -132,24 +138,26 @@ fn adopt_with_quorum(
     newest: &MemberAnswer,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
-) -> Result<(), NotAdopted> {
+) -> Result<(), AdoptionRefusal> {
     // If a pod has several volumes on unreachable agents, its member gets the first. So sort the
     // newest task first: the task on a replaced host is older.
     let mut volumes: Vec<Volume> = found_volumes(found).collect();
     volumes.sort_by_key(|volume| {
         let is_unreachable = volume.placement().address.is_empty();
-        match task_on(found, volume) {
+        match task_on_volume(found, volume) {
             Some(task) if is_unreachable => Reverse(Some(task.since)),
             _ => Reverse(None),
         }
     });
     assign_slots(state, newest, volumes, target, now, |member, volume| {
-        let task = volume.as_ref().and_then(|volume| task_on(found, volume));
-        slot(member, volume, task, (target_id, target), now)
+        let task = volume
+            .as_ref()
+            .and_then(|volume| task_on_volume(found, volume));
+        adopted_slot(member, volume, task, (target_id, target), now)
     });
     let mut answering = found.answers.iter().map(|answer| answer.member_id);
     match answering.any(|id| lacks_task(state, newest, id)) {
-        true => Err(NotAdopted::MemberVolumesUnknown),
+        true => Err(AdoptionRefusal::MemberVolumesUnknown),
         false => Ok(()),
     }
 }
@@ -157,7 +165,7 @@ fn adopt_with_quorum(
 /// Converts the reservations that Mesos lists into volume records.
 fn found_volumes(found: &FoundService) -> impl Iterator<Item = Volume> {
     let volumes = found.reservations.iter();
-    volumes.map(|volume| Volume::found(volume.pod, volume.placement.clone()))
+    volumes.map(|volume| Volume::discovered(volume.pod, volume.placement.clone()))
 }
 
 /// Records the cluster ID from a quorum's answer, and gives each listed member a slot with the
@@ -240,12 +248,12 @@ fn adopt_without_quorum(
     let is_reachable = |volume: &Volume| !volume.placement().address.is_empty();
     let mut volumes: Vec<Volume> = found_volumes(found).collect();
     volumes.sort_by_key(|volume| {
-        let task = task_on(found, volume);
+        let task = task_on_volume(found, volume);
         Reverse(task.map(|task| (is_reachable(volume), task.since)))
     });
     let running = volumes
         .iter()
-        .filter(|volume| is_reachable(volume) && task_on(found, volume).is_some());
+        .filter(|volume| is_reachable(volume) && task_on_volume(found, volume).is_some());
     let listed = found.answers.iter().flat_map(|answer| &answer.members);
     let listed = listed.filter_map(|member| SlotName::of_task_name(&member.name));
     let pods = running.map(Volume::pod).chain(listed.map(SlotName::pod));
@@ -253,11 +261,12 @@ fn adopt_without_quorum(
 
     for volume in &volumes {
         if volume.pod().0 >= pod_count {
-            retain(state, volume.clone(), now);
+            retain_volume(state, volume.clone(), now);
             continue;
         }
-        let task = task_on(found, volume);
-        let mut slot = unknown_slot(volume.clone(), task, (target_id, target), now);
+        let task = task_on_volume(found, volume);
+        let mut slot =
+            slot_for_unknown_member(volume.clone(), task, (target_id, target), now);
         // An etcd that has answered may be serving clients, so it keeps running. Any other is
         // paused, because starting it could bootstrap a new cluster.
         if task.is_none_or(|task| !task.has_answered) {
@@ -272,7 +281,7 @@ fn adopt_without_quorum(
                 .slots_mut()
                 .insert(volume.pod(), slot.into_predecessor(now));
         } else {
-            retain(state, volume.clone(), now);
+            retain_volume(state, volume.clone(), now);
         }
     }
     add_missing_slots(state, pod_count);
@@ -297,7 +306,11 @@ pub(super) fn slot_without_volume(generation: PodGeneration) -> Slot {
 
 /// Retains a volume that has no slot until an operator releases it, and marks it as possibly
 /// holding unsaved data.
-pub(super) fn retain(state: &mut PersistedState, mut volume: Volume, now: Timestamp) {
+pub(super) fn retain_volume(
+    state: &mut PersistedState,
+    mut volume: Volume,
+    now: Timestamp,
+) {
     volume.placement_mut().keep_host_gone();
     volume.mark_unread();
     state
@@ -324,11 +337,11 @@ pub(crate) fn retain_unknown_volumes(
     });
     // Do not retain volumes that a newer member may be running on: they are the evidence that the
     // state is out of date.
-    let may_be_in_use = state.known_cluster().is_some()
+    let may_be_in_use = state.formed_cluster_id().is_some()
         && (other_clusters::awaits_task_list(model)
-            || newer_members::tasks(model).next().is_some());
+            || newer_members::newer_member_tasks(model).next().is_some());
     let should_retain = !may_be_in_use
-        && (state.adopted().is_some()
+        && (state.adopted_at().is_some()
             || idle::is_outage_lasting(model)
                 && other_clusters::launch_hold(&assess(model)).is_none());
     model.inventory.has_unknown_volumes = !volumes.is_empty() && !should_retain;
@@ -336,8 +349,8 @@ pub(crate) fn retain_unknown_volumes(
         return;
     }
     for volume in volumes {
-        let volume = Volume::found(volume.pod, volume.placement);
-        retain(&mut model.state, volume, model.clock);
+        let volume = Volume::discovered(volume.pod, volume.placement);
+        retain_volume(&mut model.state, volume, model.clock);
         model.inventory.last_discovery_at = model.clock;
         // An offer may already have marked this reservation as unknown. Reservations that really
         // are unknown are marked again by later offers.
@@ -365,7 +378,7 @@ pub(crate) fn record_pass(model: &mut Model) {
 pub(crate) fn requests_minority_adoption(model: &Model, command: &PlanCommand) -> bool {
     let lacks_volumes = matches!(
         model.observed.not_adopted,
-        Some(NotAdopted::VolumesMissing { .. })
+        Some(AdoptionRefusal::VolumesMissing { .. })
     );
     lacks_volumes
         && !model.state.has_begun()
@@ -375,7 +388,7 @@ pub(crate) fn requests_minority_adoption(model: &Model, command: &PlanCommand) -
 
 /// Creates a slot for a volume whose member ID is not known yet. It starts as whichever member's
 /// data is on the volume.
-pub(super) fn unknown_slot(
+pub(super) fn slot_for_unknown_member(
     volume: Volume,
     task: Option<&FoundTask>,
     (target_id, target): (&TargetId, &Target),
@@ -387,7 +400,7 @@ pub(super) fn unknown_slot(
         peer_urls: vec![peer_url(target.tls.peer_scheme(), volume.placement())],
         is_learner: false,
     };
-    slot(&member, Some(volume), task, (target_id, target), now)
+    adopted_slot(&member, Some(volume), task, (target_id, target), now)
 }
 
 fn peer_url(scheme: &str, placement: &Placement) -> String {
@@ -399,13 +412,13 @@ fn peer_url(scheme: &str, placement: &Placement) -> String {
 
 /// Returns the membership of a member that has lost its volume, and so can never start again.
 fn lost_membership(member_id: MemberId) -> Membership {
-    Membership::lost(member_id, Cause::PlaceGone)
+    Membership::lost(member_id, Cause::ReservationGone)
 }
 
 /// Records why the service is not adopted. If volumes are missing, also records the remaining
 /// reservations that are shown to operators.
-pub(crate) fn note_not_adopted(model: &mut Model, why: NotAdopted) {
-    if let NotAdopted::VolumesMissing { .. } = why {
+pub(crate) fn record_adoption_refusal(model: &mut Model, why: AdoptionRefusal) {
+    if let AdoptionRefusal::VolumesMissing { .. } = why {
         // Without the list of agents, the reservations cannot be recorded. Wait for the next event,
         // which is repeated every second.
         let Some(agents) = &model.observed.agents else {
@@ -435,14 +448,14 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
         now,
         |member, volume| {
             let target = (&model.target_id, &model.target);
-            with_launch_of(old, slot(member, volume, None, target, now))
+            with_launch_of(old, adopted_slot(member, volume, None, target, now))
         },
     );
     if lacks_task(&new_state, answer, answer.member_id) {
         return;
     }
-    model.inventory.needed_count = needed_count(&new_state, &model.target);
-    if model.inventory.needed_count.is_some() {
+    model.inventory.required_node_count = required_node_count(&new_state, &model.target);
+    if model.inventory.required_node_count.is_some() {
         return;
     }
     // Mark the volumes of other clusters as unread. A running member's report lists only the data
@@ -492,13 +505,15 @@ fn with_launch_of(old: &PersistedState, mut slot: Slot) -> Slot {
 }
 
 /// The newest answer that a quorum has confirmed.
-fn newest_answer(answers: &[MemberAnswer]) -> Result<Option<&MemberAnswer>, NotAdopted> {
+fn newest_answer(
+    answers: &[MemberAnswer],
+) -> Result<Option<&MemberAnswer>, AdoptionRefusal> {
     let confirmed = answers.iter().filter(|it| it.linearizable);
     let newest = confirmed.max_by_key(|it| it.raft_applied_index);
     let is_other =
         |it: &MemberAnswer| Some(it.cluster_id) != newest.map(|it| it.cluster_id);
     match newest.is_some() && answers.iter().any(is_other) {
-        true => Err(NotAdopted::SeveralClusters),
+        true => Err(AdoptionRefusal::SeveralClusters),
         false => Ok(newest),
     }
 }
@@ -508,11 +523,14 @@ fn newest_answer(answers: &[MemberAnswer]) -> Result<Option<&MemberAnswer>, NotA
 /// A member that is relaunched gets the target's etcd, which must not upgrade or downgrade the
 /// cluster. If the cluster is in the middle of an upgrade, the target has to match the newer
 /// version.
-fn validate_version(answers: &[MemberAnswer], target: &Target) -> Result<(), NotAdopted> {
+fn validate_version(
+    answers: &[MemberAnswer],
+    target: &Target,
+) -> Result<(), AdoptionRefusal> {
     let running = answers.iter().map(|it| EtcdVersion::parse(&it.version));
     match (running.max().flatten(), target.program.version) {
         (Some(running), Some(ours)) if !running.has_same_minor(ours) => {
-            Err(NotAdopted::OtherEtcd { running, ours })
+            Err(AdoptionRefusal::OtherEtcd { running, ours })
         }
         _ => Ok(()),
     }
@@ -549,13 +567,13 @@ fn take_volume_of(
     Some(volume)
 }
 
-fn task_on<'f>(found: &'f FoundService, volume: &Volume) -> Option<&'f FoundTask> {
+fn task_on_volume<'f>(found: &'f FoundService, volume: &Volume) -> Option<&'f FoundTask> {
     let id = volume.id();
     found.tasks.iter().find(|task| task.reservation_id == *id)
 }
 
 /// Builds the slot of a listed member from the volume and the task that were found for it.
-fn slot(
+fn adopted_slot(
     member: &MemberSeen,
     volume: Option<Volume>,
     task: Option<&FoundTask>,
@@ -599,7 +617,7 @@ fn slot(
 
     let mut slot = Slot::adopted(generation, membership, volume, launch);
     slot.set_launch_config(Some(target.launch_config(tls)));
-    slot.note(|notes| notes.was_used = !member.is_learner);
+    slot.update_reservation_flags(|notes| notes.was_used = !member.is_learner);
     slot
 }
 
@@ -637,7 +655,7 @@ pub(crate) fn complete_placements_from_offers(
     state: &mut PersistedState,
     offers: &[Offer],
 ) {
-    if state.adopted().is_none() {
+    if state.adopted_at().is_none() {
         return;
     }
     let complete = |placement: &mut Placement| {

@@ -19,7 +19,7 @@ pub(crate) const BACKUP_READ_DEADLINE: Duration = Duration::from_secs(120);
 
 /// Why a backup may have newer data than the ranking shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Uncertainty<'m> {
+pub(crate) enum BackupUncertainty<'m> {
     /// The backup store has not been listed yet, or an archive has not been read yet.
     Reading,
     /// Reading the backups has passed its deadline.
@@ -35,13 +35,13 @@ pub(crate) enum Uncertainty<'m> {
 pub(crate) fn validate<'m>(
     model: &'m Model,
     best: Option<&KnownCopy>,
-) -> Result<(), Uncertainty<'m>> {
+) -> Result<(), BackupUncertainty<'m>> {
     let backups = match &model.inventory.backups {
-        StoredBackups::Pending => return Err(reading(model)),
-        StoredBackups::Unreadable(why) => return Err(Uncertainty::Unreadable(why)),
+        StoredBackups::Pending => return Err(reading_or_overdue(model)),
+        StoredBackups::Unreadable(why) => return Err(BackupUncertainty::Unreadable(why)),
         StoredBackups::Listed(backups) => backups,
     };
-    let current = model.state.known_cluster();
+    let current = model.state.formed_cluster_id();
     let volume = best.filter(|copy| copy.volume().is_some());
     let compared_clusters = [current, volume.and_then(|copy| copy.cluster)];
     for backup in backups {
@@ -49,28 +49,28 @@ pub(crate) fn validate<'m>(
             continue;
         }
         if let Some(why) = &backup.read_error {
-            return Err(Uncertainty::Unreadable(why));
+            return Err(BackupUncertainty::Unreadable(why));
         }
         if backup.position.is_none() {
-            return Err(reading(model));
+            return Err(reading_or_overdue(model));
         }
         if let Some(why) = &backup.unstored_changes {
-            return Err(Uncertainty::UnstoredChanges(why));
+            return Err(BackupUncertainty::UnstoredChanges(why));
         }
     }
     Ok(())
 }
 
-fn reading(model: &Model) -> Uncertainty<'static> {
+fn reading_or_overdue(model: &Model) -> BackupUncertainty<'static> {
     let since = model
         .inventory
         .backups_reported_at
         .max(model.observed.without_quorum_since.unwrap_or_default())
         .max(model.started.unwrap_or(model.clock));
     if model.clock.since(since) < BACKUP_READ_DEADLINE {
-        Uncertainty::Reading
+        BackupUncertainty::Reading
     } else {
-        Uncertainty::Overdue
+        BackupUncertainty::Overdue
     }
 }
 
@@ -92,7 +92,8 @@ pub fn clusters_to_compare(model: &Model) -> Option<BTreeSet<ClusterId>> {
     let ranking = copies::rank(model);
     let has_choice = awaits_source || {
         let choice = choice::choose(model, &model.state, &ranking);
-        choice.doubt.is_some() || matches!(choice.step, ChoiceStep::Recover { .. })
+        choice.adoption_uncertainty.is_some()
+            || matches!(choice.step, ChoiceStep::Recover { .. })
     };
     let volumes = ranking.iter().filter(|copy| {
         let has_known_position =

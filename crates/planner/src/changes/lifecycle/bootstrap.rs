@@ -364,7 +364,7 @@ fn why_lost(draft: &Draft<'_>, pod: SlotName) -> String {
     let mut former = draft.state.left_volumes().iter();
     match former.rfind(|former| former.pod().slot() == pod) {
         Some(former) => former.departure().map_or("", |left| &left.why).to_owned(),
-        None => Cause::PlaceGone.into(),
+        None => Cause::ReservationGone.into(),
     }
 }
 
@@ -376,7 +376,7 @@ fn may_have_started(slot: &Slot) -> bool {
 /// Stops the members of a cluster that is given up. Once none runs, their IDs are retired and there is no cluster.
 pub(crate) fn stop_members(draft: &mut Draft<'_>) {
     let cluster = draft.state.cluster();
-    let why = cluster.why_stopping().map(str::to_owned);
+    let why = cluster.stop_reason().map(str::to_owned);
     let (Some(cluster_id), Some(why)) = (cluster.reported_id(), why) else {
         return;
     };
@@ -397,7 +397,7 @@ pub(crate) fn stop_members(draft: &mut Draft<'_>) {
         if slot.is_being_compared() {
             slot.resume();
         }
-        slot.note(|notes| notes.holds = None);
+        slot.update_reservation_flags(|notes| notes.holds = None);
 
         slot.forget_launch();
     }
@@ -405,7 +405,7 @@ pub(crate) fn stop_members(draft: &mut Draft<'_>) {
     draft.state.set_unmanaged(Vec::new());
     // Restored data has its own setting of whether authentication is enabled.
     if draft.state.restore().is_some() {
-        draft.state.doubt_authentication();
+        draft.state.mark_authentication_uncertain();
     }
     draft.waiting.clear();
 }

@@ -9,7 +9,7 @@
 
 use etcd_launch::{ClusterId, SlotName};
 
-use super::backup_comparison::{self, Uncertainty};
+use super::backup_comparison::{self, BackupUncertainty};
 use super::selection::{self, Selection, SelectionUncertainty};
 use crate::changes::restore::saving;
 use crate::changes::volumes::save;
@@ -23,9 +23,9 @@ use crate::model::state::{MemberData, PersistedState, Restore, Slot, SwitchStep}
 pub(crate) struct Choice<'r> {
     pub(crate) step: ChoiceStep<'r>,
     /// Why an adoption does not start some or all volumes.
-    pub(crate) doubt: Option<SelectionUncertainty>,
+    pub(crate) adoption_uncertainty: Option<SelectionUncertainty>,
     /// A volume on an unreachable host that may have newer data than the chosen copy.
-    pub(crate) absent: Option<&'r CopyVolume>,
+    pub(crate) unreachable_volume: Option<&'r CopyVolume>,
 }
 
 pub(crate) enum ChoiceStep<'r> {
@@ -44,7 +44,7 @@ pub(crate) enum ChoiceStep<'r> {
     Recover {
         newest: Option<&'r KnownCopy>,
         /// Why a backup may still turn out newer.
-        uncertainty: Option<Uncertainty<'r>>,
+        uncertainty: Option<BackupUncertainty<'r>>,
     },
 }
 
@@ -57,18 +57,18 @@ pub(crate) fn choose<'r>(
 ) -> Choice<'r> {
     let without_doubt = |step| Choice {
         step,
-        doubt: None,
-        absent: None,
+        adoption_uncertainty: None,
+        unreachable_volume: None,
     };
     if !state.cluster().is_formed()
         && let Some(source) = state
             .restore()
-            .and_then(|restore| source(model, state, restore))
+            .and_then(|restore| member_data_source(model, state, restore))
     {
         return without_doubt(ChoiceStep::StartFrom(source));
     }
     if !state.is_adopting() {
-        return recovery(model, ranking);
+        return choose_recovery(model, ranking);
     }
     let doubt = match selection::select(model, ranking) {
         Selection::Pending => return without_doubt(ChoiceStep::Wait),
@@ -77,9 +77,9 @@ pub(crate) fn choose<'r>(
             pod_count,
             volumes,
             held_back,
-        } if has_work(state, cluster, &volumes) => {
+        } if has_adoption_work(state, cluster, &volumes) => {
             return Choice {
-                doubt: held_back,
+                adoption_uncertainty: held_back,
                 ..without_doubt(ChoiceStep::Start {
                     cluster,
                     pod_count,
@@ -88,17 +88,21 @@ pub(crate) fn choose<'r>(
             };
         }
         Selection::Start { held_back, .. } => held_back,
-        Selection::Doubt(doubt) => Some(doubt),
+        Selection::Uncertain(doubt) => Some(doubt),
     };
     Choice {
-        doubt,
-        ..recovery(model, ranking)
+        adoption_uncertainty: doubt,
+        ..choose_recovery(model, ranking)
     }
 }
 
 /// Whether an adoption still has to select the cluster, start one of the selected volumes, or
 /// remove another cluster's volume from a slot.
-fn has_work(state: &PersistedState, cluster: ClusterId, volumes: &[CopyVolume]) -> bool {
+fn has_adoption_work(
+    state: &PersistedState,
+    cluster: ClusterId,
+    volumes: &[CopyVolume],
+) -> bool {
     let slot = |name: SlotName| state.slots().get(name);
     let has_started = |name| {
         slot(name)
@@ -113,7 +117,7 @@ fn has_work(state: &PersistedState, cluster: ClusterId, volumes: &[CopyVolume]) 
         slot.is_being_compared()
             && slot.found_cluster_id().is_some_and(|it| it != cluster)
     };
-    let has_work = state.cluster().selected().is_none()
+    let has_work = state.cluster().selected_for_adoption().is_none()
         || volumes.iter().any(can_start)
         || state.slots().values().any(is_foreign);
     // Once an operator has requested a restore or reseed, the adoption must not start any other
@@ -126,7 +130,7 @@ fn has_work(state: &PersistedState, cluster: ClusterId, volumes: &[CopyVolume]) 
 /// This is the current source, unless that has lost its volume or a rollback would have to wait for
 /// its host. Another former member's data is then used instead. Returns `None` if the restore is
 /// from a backup, or if no member data is left.
-fn source(
+fn member_data_source(
     model: &Model,
     state: &PersistedState,
     restore: &Restore,
@@ -143,7 +147,7 @@ fn source(
     // Check that enough sources are reachable. With too few, the unreachable hosts may have the
     // only copies of an acknowledged write.
     let mut replaced = state
-        .replaced()
+        .replaced_clusters()
         .iter()
         .filter(|replaced| saving::is_source(state, replaced));
     let has_all_writes = replaced.any(|replaced| {
@@ -169,17 +173,17 @@ fn source(
 
 /// Chooses the newest readable copy for a cluster without a quorum, or waits while a copy that may
 /// be newer is being read.
-fn recovery<'r>(model: &'r Model, ranking: &'r Ranking) -> Choice<'r> {
+fn choose_recovery<'r>(model: &'r Model, ranking: &'r Ranking) -> Choice<'r> {
     if idle::has_untracked_volumes(model) {
         return Choice {
             step: ChoiceStep::Wait,
-            doubt: None,
-            absent: None,
+            adoption_uncertainty: None,
+            unreachable_volume: None,
         };
     }
     let newest = ranking
         .readable()
-        .find(|copy| !copy.is_empty() && !is_exhausted(model, copy));
+        .find(|copy| !copy.is_empty() && !is_save_already_attempted(model, copy));
     let may_be_newer = |copy: &&KnownCopy| {
         Some(*copy) != newest
             && newest.is_none_or(|newest| ranking.may_be_newer(copy, newest))
@@ -188,7 +192,7 @@ fn recovery<'r>(model: &'r Model, ranking: &'r Ranking) -> Choice<'r> {
 
     // Retained volumes matter only if the cluster is unknown. With its state intact, the scheduler
     // knows that a pod's former volumes have no write that its member lacks.
-    let counts_retained = model.state.known_cluster().is_none();
+    let counts_retained = model.state.formed_cluster_id().is_none();
     let unreachable = possibly_newer().filter(|copy| copy.access == Access::Unreachable);
     let absent = unreachable
         .filter_map(KnownCopy::volume)
@@ -216,14 +220,14 @@ fn recovery<'r>(model: &'r Model, ranking: &'r Ranking) -> Choice<'r> {
     };
     Choice {
         step,
-        doubt: None,
-        absent,
+        adoption_uncertainty: None,
+        unreachable_volume: absent,
     }
 }
 
 /// Whether a copy on a retained volume is no longer a candidate for recovery. While a voter still
 /// has data, such a copy can only be saved as a backup, and that has already succeeded or failed.
-fn is_exhausted(model: &Model, copy: &KnownCopy) -> bool {
+fn is_save_already_attempted(model: &Model, copy: &KnownCopy) -> bool {
     let volume = copy.volume().filter(|volume| volume.is_retained);
     let persisted_volume =
         volume.and_then(|volume| model.state.volume(&volume.reservation));

@@ -58,7 +58,7 @@ pub(crate) fn record_clusters(model: &mut Model) {
         if let Some(slot) = model.state.slots_mut().get_mut(pod)
             && holds.is_some()
         {
-            slot.note(|notes| notes.holds = holds);
+            slot.update_reservation_flags(|notes| notes.holds = holds);
         }
     }
 }
@@ -77,7 +77,7 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
             && slot.placement().is_some()
             && !draft.state.is_restoring()
         {
-            slots::retain_adopted(draft, pod);
+            slots::retain_slot_volume(draft, pod);
             continue;
         }
         slots::complete_peer_url(draft, pod);
@@ -118,7 +118,7 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
 fn needs_reading(draft: &Draft<'_>, ranking: &Ranking, pod: SlotName) -> bool {
     let slot = draft.slot(pod);
     let is_adopted_launch = slot.launch().is_some_and(|launch| {
-        !launch.paused && Some(launch.issued) <= draft.state.adopted()
+        !launch.paused && Some(launch.issued) <= draft.state.adopted_at()
     });
     if !is_adopted_launch || slot.paused().is_some() {
         return false;
@@ -136,10 +136,10 @@ fn needs_reading(draft: &Draft<'_>, ranking: &Ranking, pod: SlotName) -> bool {
     // Only this member's data can show whether a pod beyond `node.count` still has a member.
     let has_surplus_volume = ranking
         .readable()
-        .filter_map(KnownCopy::in_place)
+        .filter_map(KnownCopy::live_data_volume)
         .any(|volume| !draft.state.slots().has(volume.pod));
     has_identified_volume
-        && (slot.notes().holds.is_none() || has_surplus_volume)
+        && (slot.reservation_flags().holds.is_none() || has_surplus_volume)
         && draft.model.finding(pod).reason == Reason::Unresponsive
 }
 
@@ -186,7 +186,7 @@ fn start_pod(
                 // The task that the adoption found has ended, and its volume has been read since.
                 slot.forget_launch();
             }
-            slot.note(|notes| notes.host_gone = false);
+            slot.update_reservation_flags(|notes| notes.host_gone = false);
         } else if is_of_other_cluster
             || !retained_volumes.is_empty() && !is_being_read(draft, slot)
         {
@@ -198,7 +198,7 @@ fn start_pod(
         return;
     }
     for volume in retained_volumes {
-        slots::assign_adopted(draft, pod, &volume.reservation);
+        slots::assign_retained_volume(draft, pod, &volume.reservation);
     }
 }
 
@@ -217,6 +217,6 @@ fn vacate(draft: &mut Draft<'_>, slot: SlotName) {
     if draft.has_task_to_stop(slot) || draft.accept_in_flight(slot) {
         stopping::stop_at_once(draft, slot, StopCause::Pause);
     } else {
-        slots::retain_adopted(draft, slot);
+        slots::retain_slot_volume(draft, slot);
     }
 }

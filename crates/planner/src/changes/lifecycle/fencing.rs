@@ -13,12 +13,12 @@ use crate::reconcile::draft::Draft;
 
 /// Whether an operator has declared the pod's host to be off, with `--fenced` or `agent gone`.
 pub(crate) fn is_fenced(fenced: &[SlotName], slot: &Slot) -> bool {
-    slot.notes().host_gone || fenced.contains(&slot.name())
+    slot.reservation_flags().host_gone || fenced.contains(&slot.name())
 }
 
 /// While members stop for a restore or rollback, stops waiting for the tasks that cannot confirm
 /// their stop. If such a task returns, it is killed as a stray.
-pub(super) fn abandon_absent_hosts(draft: &mut Draft<'_>) {
+pub(super) fn abandon_unreachable_hosts(draft: &mut Draft<'_>) {
     let is_stopping = matches!(
         draft.state.lifecycle(),
         Lifecycle::Switching(SwitchStep::Stopping)
@@ -29,7 +29,8 @@ pub(super) fn abandon_absent_hosts(draft: &mut Draft<'_>) {
     }
     let (fenced, others): (Vec<SlotName>, Vec<SlotName>) =
         draft.state.slots().names().partition(|pod| {
-            is_fenced(&draft.state.fenced(), draft.slot(*pod)) && is_silent(draft, *pod)
+            is_fenced(&draft.state.fenced_slots(), draft.slot(*pod))
+                && is_silent(draft, *pod)
         });
     let running: Vec<SlotName> = others
         .into_iter()

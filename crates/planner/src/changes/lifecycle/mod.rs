@@ -70,8 +70,8 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
     take_step(draft);
     // Run this after the step: the step may have begun stopping the members, and if no task is
     // running, the stop completes in this same pass.
-    fencing::abandon_absent_hosts(draft);
-    rollback::keep_source_usable(draft);
+    fencing::abandon_unreachable_hosts(draft);
+    rollback::replace_unusable_source(draft);
     staging::forget_unneeded(draft);
     saving::forget_deleted(draft);
     export::advance(draft);

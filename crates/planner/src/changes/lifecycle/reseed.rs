@@ -9,7 +9,7 @@ use super::selection::SelectionUncertainty;
 use super::{choice, slots};
 use crate::changes::replacement;
 use crate::changes::restore::RestoreRefusal;
-use crate::changes::restore::staging::Verdict;
+use crate::changes::restore::staging::StopVerdict;
 use crate::copies::{self, KnownCopy, Ranking, idle};
 use crate::health::links;
 use crate::model::Model;
@@ -44,15 +44,15 @@ pub(crate) fn source<'r>(
 
 /// Whether an adoption is in doubt about which cluster is current, so that the running members may
 /// belong to a replaced cluster.
-pub(crate) fn is_choice_open(model: &Model) -> bool {
+pub(crate) fn is_current_cluster_uncertain(model: &Model) -> bool {
     if !model.state.is_adopting() {
         return false;
     }
-    match choice::choose(model, &model.state, &copies::rank(model)).doubt {
+    match choice::choose(model, &model.state, &copies::rank(model)).adoption_uncertainty {
         // Only one volume is held back here. Once a cluster is selected, its other volumes have
         // started and the choice is made.
         Some(SelectionUncertainty::TaskElsewhere { .. }) => {
-            model.state.cluster().selected().is_none()
+            model.state.cluster().selected_for_adoption().is_none()
         }
         doubt => doubt.is_some(),
     }
@@ -69,7 +69,7 @@ pub(crate) fn request(model: &mut Model, pod: SlotName, request: RestoreRequest)
         return;
     };
     if volume.is_retained {
-        slots::assign_source(model, pod, &volume.reservation);
+        slots::assign_reseed_source(model, pod, &volume.reservation);
     }
     // During an adoption this is unnecessary, because stopping the members marks any data in a slot
     // as a former member's.
@@ -108,30 +108,30 @@ pub(super) fn record_request(
 /// Checks a reseed's source one last time before the members stop. Waits for a short time if the
 /// source's etcd may not have loaded the data yet, or its executor has not reported to this
 /// scheduler yet.
-pub(super) fn validate_source(draft: &Draft<'_>, restore: &Restore) -> Verdict {
+pub(super) fn validate_source(draft: &Draft<'_>, restore: &Restore) -> StopVerdict {
     let (model, state) = (draft.model, &draft.state);
     let Some(MemberData { slot, identity }) = restore.member() else {
-        return Verdict::Stop;
+        return StopVerdict::MayStop;
     };
     let Some(pod) = state.slots().name_of(slot) else {
-        return Verdict::Stop;
+        return StopVerdict::MayStop;
     };
     if state.ids_of(pod) != Some(identity) {
-        return Verdict::Stop;
+        return StopVerdict::MayStop;
     }
     if state.volume_fault(pod).is_some() || links::is_data_deleted(model, pod) {
-        return Verdict::Fail(RestoreRefusal::DataUnusable(pod).to_string());
+        return StopVerdict::Fail(RestoreRefusal::DataUnusable(pod).to_string());
     }
 
-    let report = links::report(model, pod);
+    let report = links::health_report(model, pod);
     let is_loaded = report.is_some_and(|(_, report)| !report.links.outgoing.is_empty());
     let launched = state.slots()[pod].running().map(|launch| launch.issued);
     let since = launched.max(model.session().map(|session| session.since));
     let is_within_timeout =
         since.is_some_and(|since| draft.now().since(since) < LOAD_REPORT_TIMEOUT);
     if is_within_timeout && !is_loaded {
-        Verdict::Wait
+        StopVerdict::Wait
     } else {
-        Verdict::Stop
+        StopVerdict::MayStop
     }
 }

@@ -49,12 +49,15 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
             uncertainty: None,
         },
         None | Some(SelectionUncertainty::Minority { .. }),
-    ) = (choice.step, choice.doubt)
+    ) = (choice.step, choice.adoption_uncertainty)
     else {
         return;
     };
     let surviving_pod = |copy: &KnownCopy| {
-        let pod = copy.in_place().filter(|volume| !volume.is_retained)?.pod;
+        let pod = copy
+            .live_data_volume()
+            .filter(|volume| !volume.is_retained)?
+            .pod;
         let qualifies = copy.access == Access::Readable
             && copy.cluster == newest.cluster
             && has_delay_passed(stable_since(model, pod))
@@ -73,7 +76,7 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
         reseed::record_request(&mut draft.state, pod, Some(copy), request);
     } else if let Location::Backup(id) = &newest.location
         && ranking.iter().any(|copy| surviving_pod(copy).is_some())
-        && !has_failed(&draft.state)
+        && !has_failed_or_unchecked_restore(&draft.state)
         && validate_restore_without_saving(model, &[]).is_ok()
     {
         let request = RestoreRequest {
@@ -89,7 +92,7 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
 fn quorum_may_return(state: &PersistedState) -> bool {
     let has_data = |slot: &&Slot| {
         slot.votes()
-            && !slot.notes().host_gone
+            && !slot.reservation_flags().host_gone
             && state.volume_fault(slot.name()) != Some(VolumeFault::Missing)
     };
     let with_data = state.slots().values().filter(has_data).count();
@@ -110,7 +113,7 @@ fn stable_since(model: &Model, pod: SlotName) -> Option<Timestamp> {
 
 /// Whether a restore that this policy requested has failed or is awaiting its check. The policy
 /// does not retry after a failure, which an operator has to investigate.
-fn has_failed(state: &PersistedState) -> bool {
+fn has_failed_or_unchecked_restore(state: &PersistedState) -> bool {
     state.restore().is_some_and(|restore| {
         (restore.awaits_check() || restore.has_failed())
             && restore.by == Initiator::ReseedPolicy

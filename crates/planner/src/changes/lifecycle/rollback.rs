@@ -54,7 +54,7 @@ pub(super) fn can_resume(state: &PersistedState) -> bool {
         return false;
     };
     state
-        .replaced()
+        .replaced_clusters()
         .iter()
         .any(|data| data.cluster_id == id && data.replaced_by.is_some())
         || restore.can_roll_back_to(id)
@@ -69,7 +69,7 @@ fn resume(state: &mut PersistedState, why: &str) {
         .apply(ClusterInput::Resume(why.to_owned()));
     for slot in state.slots_mut().values_mut() {
         if slot.placement().is_none() && slot.membership().enrolled().is_some() {
-            slot.lose_member("its agent is gone");
+            slot.mark_member_lost("its agent is gone");
         }
     }
 }
@@ -106,13 +106,15 @@ pub(crate) fn rank_sources(model: &mut Model) {
     };
     let ranking = copies::rank(model);
     let last_entry_of = |source: &MemberData| {
-        let mut copies = ranking.iter().filter(|copy| copy.in_place().is_none());
+        let mut copies = ranking
+            .iter()
+            .filter(|copy| copy.live_data_volume().is_none());
         let copy = copies.find(|copy| copy.owner() == Some(source.identity))?;
-        copy.entry()
+        copy.last_entry_key()
     };
     let sources = [
         restore.rollback_sources.clone(),
-        late_sources(&model.state, restore),
+        late_reported_sources(&model.state, restore),
     ]
     .concat();
     let (mut reported, unreported): (Vec<_>, Vec<_>) = sources
@@ -121,7 +123,7 @@ pub(crate) fn rank_sources(model: &mut Model) {
         .partition(|source| last_entry_of(source).is_some());
     reported.sort_by_key(|source| Reverse(last_entry_of(source)));
 
-    let has_all_writes = model.state.replaced().iter().any(|entry| {
+    let has_all_writes = model.state.replaced_clusters().iter().any(|entry| {
         let is_of_entry =
             |source: &MemberData| source.identity.cluster_id == entry.cluster_id;
         reported.iter().any(is_of_entry)
@@ -142,9 +144,9 @@ pub(crate) fn rank_sources(model: &mut Model) {
 
 /// Returns additional rollback sources: voters that did not respond when the members stopped, but
 /// whose executors have since reported an intact copy.
-fn late_sources(state: &PersistedState, restore: &Restore) -> Vec<MemberData> {
+fn late_reported_sources(state: &PersistedState, restore: &Restore) -> Vec<MemberData> {
     let mut sources = Vec::new();
-    for entry in state.replaced() {
+    for entry in state.replaced_clusters() {
         if !restore.can_roll_back_to(entry.cluster_id) {
             continue;
         }
@@ -157,7 +159,7 @@ fn late_sources(state: &PersistedState, restore: &Restore) -> Vec<MemberData> {
                     && kept.log_end.index >= origin.reached
             };
             if let Some((pod, kept)) = state
-                .slot_with(volume.id())
+                .slot_with_reservation(volume.id())
                 .zip(copy.found.filter(is_intact))
             {
                 sources.push(MemberData {
@@ -173,7 +175,7 @@ fn late_sources(state: &PersistedState, restore: &Restore) -> Vec<MemberData> {
 
 /// Switches a reseed or rollback to another member's data if the source has lost its volume, or if
 /// a rollback would have to wait for the source's host.
-pub(super) fn keep_source_usable(draft: &mut Draft<'_>) {
+pub(super) fn replace_unusable_source(draft: &mut Draft<'_>) {
     if draft.state.cluster().is_formed() {
         return;
     }
@@ -218,7 +220,7 @@ pub(super) fn keep_source_usable(draft: &mut Draft<'_>) {
 /// Whether a restore waits for this member's stop, and a rollback would let the other members serve without it.
 pub(crate) fn would_unblock(model: &Model, slot: &Slot) -> bool {
     let state = &model.state;
-    let is_awaited = slot.runs() && !fencing::is_fenced(&state.fenced(), slot);
+    let is_awaited = slot.runs() && !fencing::is_fenced(&state.fenced_slots(), slot);
     let with_data = quorum_loss::voters_with_data(state).into_iter();
     let usable = with_data.filter(|pod| !quorum_loss::is_host_away(model, *pod));
     let has_majority = usable.count() >= quorum::majority(quorum::voter_count(state));

@@ -37,7 +37,7 @@ pub(super) enum Selection {
     },
     /// It is unclear which data is current. An operator has to bring hosts back, or choose the
     /// data.
-    Doubt(SelectionUncertainty),
+    Uncertain(SelectionUncertainty),
 }
 
 /// Why an adoption cannot tell that a volume holds the current data.
@@ -64,7 +64,7 @@ pub(crate) enum SelectionUncertainty {
 }
 
 pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
-    let selected = model.state.cluster().selected();
+    let selected = model.state.cluster().selected_for_adoption();
     let may_wait = model.clock < deadline(model);
     let is_pending = |copy: &KnownCopy| {
         let is_of_other_cluster = selected
@@ -79,31 +79,35 @@ pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
         return Selection::Pending;
     }
 
-    let startable = || ranking.readable().filter(|copy| copy.in_place().is_some());
+    let startable = || {
+        ranking
+            .readable()
+            .filter(|copy| copy.live_data_volume().is_some())
+    };
     let mut clusters = startable().filter_map(|copy| copy.cluster);
     let newest = clusters.clone().next();
     let newest_formed = clusters.find(|cluster| !has_never_formed(ranking, *cluster));
     let Some(found) = selected.or(newest_formed).or(newest) else {
-        return Selection::Doubt(SelectionUncertainty::NoReadableVolume);
+        return Selection::Uncertain(SelectionUncertainty::NoReadableVolume);
     };
 
     if let Some(newer) = later_cluster(ranking, found) {
-        return Selection::Doubt(SelectionUncertainty::NewerCluster { found, newer });
+        return Selection::Uncertain(SelectionUncertainty::NewerCluster { found, newer });
     }
 
     let pod_count = pod_count(model, ranking, found);
     let mut cluster_copies: Vec<&KnownCopy> = startable()
         .filter(|copy| copy.cluster == Some(found))
         .filter(|copy| {
-            copy.in_place()
+            copy.live_data_volume()
                 .is_some_and(|volume| volume.pod.pod().0 < pod_count)
         })
         .collect();
     cluster_copies.sort_by_key(|copy| std::cmp::Reverse(copy.used_at_ms));
-    let cluster_size = cluster_copies.first().and_then(|copy| copy.members);
+    let cluster_size = cluster_copies.first().and_then(|copy| copy.member_count);
     let (contested, volumes): (Vec<&CopyVolume>, Vec<&CopyVolume>) = cluster_copies
         .iter()
-        .filter_map(|copy| copy.in_place())
+        .filter_map(|copy| copy.live_data_volume())
         .partition(|volume| has_task_elsewhere(model, ranking, volume));
 
     let held_back = contested
@@ -117,7 +121,7 @@ pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
     if selected.is_none()
         && !is_majority(model, ranking, &volumes, cluster_size, pod_count)
     {
-        return Selection::Doubt(
+        return Selection::Uncertain(
             held_back.unwrap_or(SelectionUncertainty::Minority { found }),
         );
     }
@@ -141,18 +145,22 @@ fn pod_count(model: &Model, ranking: &Ranking, cluster: ClusterId) -> u16 {
         .readable()
         .filter(|copy| copy.cluster == Some(cluster))
     {
-        let Some(volume) = copy.in_place() else {
+        let Some(volume) = copy.live_data_volume() else {
             continue;
         };
         let reader = model.inventory.readers.get(&volume.reservation);
-        let list = (copy.entry(), reader.and_then(|reader| reader.last_pod));
+        let list = (
+            copy.last_entry_key(),
+            reader.and_then(|reader| reader.last_pod),
+        );
         if model.target.wants(volume.pod) {
             member_lists.push(list);
         } else {
             higher_pod_lists.push(list);
         }
     }
-    if member_lists.is_empty() && model.state.cluster().selected().is_none() {
+    if member_lists.is_empty() && model.state.cluster().selected_for_adoption().is_none()
+    {
         member_lists = higher_pod_lists;
     }
     // Of two copies with the same last entry, only one may have applied a member's removal, so use
@@ -186,13 +194,13 @@ pub(crate) fn may_start(model: &Model, reservation: &ReservationId) -> bool {
         return false;
     }
     let ranking = copies::rank(model);
-    let selected = model.state.cluster().selected();
+    let selected = model.state.cluster().selected_for_adoption();
     let may_be_selected = |cluster: ClusterId| {
         selected.is_none_or(|selected| selected == cluster)
             && later_cluster(&ranking, cluster).is_none()
     };
     ranking.iter().any(|copy| {
-        let Some(volume) = copy.in_place() else {
+        let Some(volume) = copy.live_data_volume() else {
             return false;
         };
         let is_damaged =
@@ -207,7 +215,7 @@ pub(crate) fn may_start(model: &Model, reservation: &ReservationId) -> bool {
 /// Returns when the selection stops waiting for volumes and backups to be read. The wait restarts
 /// whenever another agent or volume appears.
 pub(super) fn deadline(model: &Model) -> crate::model::time::Timestamp {
-    let adopted = model.state.adopted().unwrap_or_default();
+    let adopted = model.state.adopted_at().unwrap_or_default();
     adopted
         .max(model.inventory.last_discovery_at)
         .plus(READ_TIMEOUT)
@@ -219,7 +227,7 @@ pub(super) fn deadline(model: &Model) -> crate::model::time::Timestamp {
 fn has_never_formed(ranking: &Ranking, cluster: ClusterId) -> bool {
     let is_unknown = |copy: &KnownCopy| copy.cluster.is_none();
     let cluster_copies = || ranking.iter().filter(|copy| copy.cluster == Some(cluster));
-    let size = cluster_copies().filter_map(|copy| copy.members).max();
+    let size = cluster_copies().filter_map(|copy| copy.member_count).max();
     !ranking.iter().any(is_unknown)
         && cluster_copies().all(KnownCopy::has_had_no_leader)
         && size.is_some_and(|size| cluster_copies().count() < quorum::majority(size))
@@ -249,7 +257,7 @@ fn has_task_elsewhere(model: &Model, ranking: &Ranking, volume: &CopyVolume) -> 
     };
     ranking.iter().any(|copy| {
         let may_be_later = copy.cluster.is_none() && copy.access != Access::Gone;
-        copy.in_place().is_some_and(|other| {
+        copy.live_data_volume().is_some_and(|other| {
             other.pod.current() == volume.pod.current()
                 && other != volume
                 && may_be_later
@@ -269,7 +277,7 @@ fn is_majority(
     let expected_size = usize::from(pod_count);
     let read_pods = ranking
         .readable()
-        .filter_map(|copy| Some(copy.in_place()?.pod));
+        .filter_map(|copy| Some(copy.live_data_volume()?.pod));
     let empty_pods = model
         .pods()
         .filter(|pod| model.state.volume_fault(*pod) == Some(VolumeFault::Missing));

@@ -19,7 +19,7 @@ fn take_retained(state: &mut PersistedState, id: &ReservationId) -> Option<Volum
 
 /// Assigns a retained volume to a free slot of its pod, if there is one, so that the volume's
 /// member can start.
-pub(super) fn assign_adopted(
+pub(super) fn assign_retained_volume(
     draft: &mut Draft<'_>,
     pod: SlotName,
     volume: &ReservationId,
@@ -33,8 +33,12 @@ pub(super) fn assign_adopted(
     };
     let (model, now) = (draft.model, draft.now());
 
-    let mut slot =
-        adoption::unknown_slot(former, None, (&model.target_id, &model.target), now);
+    let mut slot = adoption::slot_for_unknown_member(
+        former,
+        None,
+        (&model.target_id, &model.target),
+        now,
+    );
     // TLS may have been switched on or off since the adoption. Use the launch configuration that is
     // furthest behind in that switch, so that this member can reach all peers.
     let launch_configs = draft.state.launch_configs_in_use();
@@ -46,7 +50,7 @@ pub(super) fn assign_adopted(
         slot.set_launch_config(Some(launch_config.clone()));
     }
     let holds = model.inventory.member_on(volume).map(|(_, holds)| holds);
-    slot.note(|notes| notes.holds = holds);
+    slot.update_reservation_flags(|notes| notes.holds = holds);
     // Use a new generation, so that reports from the slot's former tasks do not count for the next
     // task.
     slot = slot.with_generation(draft.slot(pod).generation().next());
@@ -61,19 +65,19 @@ pub(super) fn assign_adopted(
 
 /// Moves the volume of a slot to the retained volumes. The slot must have no task to stop. A pod's
 /// main slot remains, as the slot of a lost member.
-pub(super) fn retain_adopted(draft: &mut Draft<'_>, slot: SlotName) {
+pub(super) fn retain_slot_volume(draft: &mut Draft<'_>, slot: SlotName) {
     let now = draft.now();
     empty_slot(&mut draft.state, slot, now);
     draft.wants_declined_offers = true;
 }
 
-/// Like [`retain_adopted`], but changes only the persisted state, and requests no offers.
+/// Like [`retain_slot_volume`], but changes only the persisted state, and requests no offers.
 pub(super) fn empty_slot(state: &mut PersistedState, name: SlotName, now: Timestamp) {
     let Some(slot) = state.slots_mut().remove(name) else {
         return;
     };
     if let Some(volume) = slot.volume().cloned() {
-        adoption::retain(state, volume, now);
+        adoption::retain_volume(state, volume, now);
     }
     if !name.is_leaving() {
         let empty = adoption::slot_without_volume(slot.generation().next());
@@ -94,7 +98,11 @@ pub(super) fn complete_peer_url(draft: &mut Draft<'_>, slot: SlotName) {
 
 /// Assigns to a pod the retained volume that a reseed starts from. The pod's previous volume is
 /// retained instead.
-pub(super) fn assign_source(model: &mut Model, pod: SlotName, volume: &ReservationId) {
+pub(super) fn assign_reseed_source(
+    model: &mut Model,
+    pod: SlotName,
+    volume: &ReservationId,
+) {
     let (state, now) = (&mut model.state, model.clock);
     let ids = state.ids_of(pod);
     if !state.slots().has(pod) {
@@ -111,10 +119,10 @@ pub(super) fn assign_source(model: &mut Model, pod: SlotName, volume: &Reservati
         let strays = &mut model.observed.stray_tasks;
         strays.insert(launch.task_id, launch.agent_id);
     }
-    slot.lose_member(Cause::PlaceGone);
-    let has_had_member = slot.notes().was_used;
+    slot.mark_member_lost(Cause::ReservationGone);
+    let has_had_member = slot.reservation_flags().was_used;
     let superseded = slot.superseded().iter().copied().chain(ids).collect();
-    let previous_volume = slot.reassign(source);
+    let previous_volume = slot.reassign_volume(source);
 
     if let Some(volume) = previous_volume {
         let why = Cause::ReseedChoseOtherVolume.to_string();

@@ -7,8 +7,8 @@ use etcd_launch::SlotName;
 
 use super::{fencing, reseed, rollback};
 use crate::changes::restore::preview::{self, SafetyBackup};
-use crate::changes::restore::staging::{self, Verdict};
-use crate::changes::restore::validation::{self, CurrentData};
+use crate::changes::restore::staging::{self, StopVerdict};
+use crate::changes::restore::validation::{self, CurrentDataHandling};
 use crate::changes::restore::{self, disk_space, saving};
 use crate::copies::{self, Access};
 use crate::health::quorum;
@@ -76,7 +76,7 @@ pub(super) fn check_backup(draft: &mut Draft<'_>, restore: &Restore) {
     // Checking the whole backup first protects a cluster that could keep running. If all its data
     // is lost, the check would only prolong the outage, so it is skipped.
     let has_lost_all = is_formed
-        && preview::safety_backup(draft.model, &draft.state.fenced())
+        && preview::predict_safety_backup(draft.model, &draft.state.fenced_slots())
             == SafetyBackup::Impossible;
     draft.state.cluster_mut().note_check_skipped(has_lost_all);
 }
@@ -87,7 +87,7 @@ pub(super) fn stop_members(draft: &mut Draft<'_>, restore: &Restore) {
     let awaits_reconciliation = |slot: &Slot| {
         slot.runs()
             && draft.model.task(slot.name()).is_none()
-            && !fencing::is_fenced(&draft.state.fenced(), slot)
+            && !fencing::is_fenced(&draft.state.fenced_slots(), slot)
     };
     if draft.state.slots().values().any(awaits_reconciliation) {
         return;
@@ -100,37 +100,37 @@ pub(super) fn stop_members(draft: &mut Draft<'_>, restore: &Restore) {
         draft.state.cluster_mut().apply(ClusterInput::CheckAgain);
         return;
     }
-    let Some(replaced) = saving::of_current_cluster(draft, restore) else {
+    let Some(replaced) = saving::cluster_to_replace(draft, restore) else {
         return;
     };
 
     let data = current_data(restore);
     let gets_safety_backup =
-        is_formed && data == CurrentData::Saved && !replaced.copies.is_empty();
+        is_formed && data == CurrentDataHandling::Saved && !replaced.copies.is_empty();
     let is_saved = gets_safety_backup || restore.is_saved;
     match validate(draft, restore, data, gets_safety_backup) {
-        Verdict::Wait => {}
-        Verdict::Fail(why) => {
+        StopVerdict::Wait => {}
+        StopVerdict::Fail(why) => {
             draft.state.cluster_mut().apply(ClusterInput::Fail(why));
         }
-        Verdict::Stop => match awaited_member(draft, restore, data) {
+        StopVerdict::MayStop => match awaited_member(draft, restore, data) {
             Some(pod) if !is_saved => {
                 draft.service_waiting = Some(WaitingReason::QuorumMayReturn { pod });
                 draft.wake_in(POLL_INTERVAL);
             }
-            _ => stop(draft, restore, replaced, is_saved),
+            _ => begin_stop(draft, restore, replaced, is_saved),
         },
     }
 }
 
-fn current_data(restore: &Restore) -> CurrentData {
+fn current_data(restore: &Restore) -> CurrentDataHandling {
     match restore.source() {
-        _ if restore.is_saved => CurrentData::AlreadySaved,
+        _ if restore.is_saved => CurrentDataHandling::AlreadySaved,
         Some(RestoreSource::Reseed(_) | RestoreSource::Rollback(_)) => {
-            CurrentData::Reseeded
+            CurrentDataHandling::Reseeded
         }
-        _ if restore.without_saving => CurrentData::Expendable,
-        _ => CurrentData::Saved,
+        _ if restore.without_saving => CurrentDataHandling::Expendable,
+        _ => CurrentDataHandling::Saved,
     }
 }
 
@@ -139,28 +139,28 @@ fn current_data(restore: &Restore) -> CurrentData {
 fn validate(
     draft: &mut Draft<'_>,
     restore: &Restore,
-    data: CurrentData,
+    data: CurrentDataHandling,
     gets_safety_backup: bool,
-) -> Verdict {
+) -> StopVerdict {
     match reseed::validate_source(draft, restore) {
-        Verdict::Stop => {}
-        Verdict::Wait => {
+        StopVerdict::MayStop => {}
+        StopVerdict::Wait => {
             draft.wake_in(POLL_INTERVAL);
-            return Verdict::Wait;
+            return StopVerdict::Wait;
         }
-        failure @ Verdict::Fail(_) => return failure,
+        failure @ StopVerdict::Fail(_) => return failure,
     }
     if !draft.state.cluster().is_formed() {
-        return Verdict::Stop;
+        return StopVerdict::MayStop;
     }
     if let Err(refusal) =
-        validation::validate_stop(draft.model, &draft.state.fenced(), data)
+        validation::validate_stop(draft.model, &draft.state.fenced_slots(), data)
     {
-        return Verdict::Fail(refusal.to_string());
+        return StopVerdict::Fail(refusal.to_string());
     }
     if gets_safety_backup {
-        match staging::advance_staging(draft, &draft.state.fenced()) {
-            Verdict::Stop => {}
+        match staging::advance_staging(draft, &draft.state.fenced_slots()) {
+            StopVerdict::MayStop => {}
             unfinished => return unfinished,
         }
     }
@@ -172,22 +172,25 @@ fn validate(
 fn awaited_member(
     draft: &Draft<'_>,
     restore: &Restore,
-    data: CurrentData,
+    data: CurrentDataHandling,
 ) -> Option<SlotName> {
-    if let Some(pod) = validation::may_bring_quorum_back(draft, restore) {
+    if let Some(pod) = validation::voter_that_may_restore_quorum(draft, restore) {
         return Some(pod);
     }
     let may_serve = draft.state.cluster().is_formed()
-        && data != CurrentData::Reseeded
-        && validation::check_no_client_is_served(draft.model, &draft.state.fenced())
-            .is_err();
+        && data != CurrentDataHandling::Reseeded
+        && validation::check_no_client_is_served(
+            draft.model,
+            &draft.state.fenced_slots(),
+        )
+        .is_err();
     if !may_serve {
         return None;
     }
-    validation::awaiting_volume_check(draft.model).pop()
+    validation::voters_awaiting_volume_check(draft.model).pop()
 }
 
-fn stop(
+fn begin_stop(
     draft: &mut Draft<'_>,
     restore: &Restore,
     replaced: saving::CurrentCluster,
@@ -222,12 +225,16 @@ fn rollback_candidates(draft: &Draft<'_>) -> Vec<MemberData> {
     let reseed_cluster = source.map(|source| source.identity.cluster_id);
     let newest_cluster = ranking
         .iter()
-        .find_map(|copy| copy.in_place().and(copy.cluster));
-    let cluster = state.known_cluster().or(reseed_cluster).or(newest_cluster);
+        .find_map(|copy| copy.live_data_volume().and(copy.cluster));
+    let cluster = state
+        .formed_cluster_id()
+        .or(reseed_cluster)
+        .or(newest_cluster);
 
     let mut members = Vec::new();
     for copy in ranking.iter().filter(|copy| copy.cluster == cluster) {
-        let (Some(volume), Some(identity)) = (copy.in_place(), copy.owner()) else {
+        let (Some(volume), Some(identity)) = (copy.live_data_volume(), copy.owner())
+        else {
             continue;
         };
         let pod = volume.pod;
@@ -236,7 +243,7 @@ fn rollback_candidates(draft: &Draft<'_>) -> Vec<MemberData> {
         let stays = !volume.is_retained && !pod.is_leaving() && model.target.wants(pod);
         if !stays
             || copy.access != Access::Readable
-            || state.slots()[pod].is_held_paused()
+            || state.slots()[pod].stays_paused_in_restore()
         {
             continue;
         }
@@ -246,7 +253,7 @@ fn rollback_candidates(draft: &Draft<'_>) -> Vec<MemberData> {
             answer if needs_answer => answer.map(|answer| (0, answer.applied_index())),
             // Use the copy's last entry, because an etcd that was started without a quorum never
             // answers.
-            _ => copy.entry(),
+            _ => copy.last_entry_key(),
         };
         members.extend(progress.map(|progress| (progress, pod, identity)));
     }

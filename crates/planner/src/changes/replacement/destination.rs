@@ -9,7 +9,7 @@ use super::{ReplaceRefusal, facts};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::offer::{AgentFacts, Hostname};
-use crate::model::state::{NewPlace, ReplaceCause, ReplaceOptions};
+use crate::model::state::{ReplaceCause, ReplaceLocation, ReplaceOptions};
 use crate::model::time::Timestamp;
 use crate::placement::placing;
 
@@ -44,7 +44,7 @@ pub(crate) fn validate(
         ));
     }
     let leaves_first =
-        facts::of_new_request(model, pod, replace_options, ReplaceCause::Operator)
+        facts::for_new_request(model, pod, replace_options, ReplaceCause::Operator)
             .request
             .leaves_first();
     let Some(agent) = find_agent(model, host) else {
@@ -78,7 +78,7 @@ pub(crate) fn request(
 
 fn options(force: bool) -> ReplaceOptions {
     ReplaceOptions {
-        place: NewPlace::Elsewhere,
+        place: ReplaceLocation::Elsewhere,
         force,
     }
 }

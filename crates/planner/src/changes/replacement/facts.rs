@@ -1,10 +1,10 @@
-//! Collects the [`Facts`] from which the strategy for a member's replacement is chosen.
+//! Collects the [`StrategyInputs`] from which the strategy for a member's replacement is chosen.
 
 use std::collections::BTreeMap;
 
 use etcd_launch::SlotName;
 
-use super::strategy::{Facts, Health, OtherAgent, OwnAgent, Request};
+use super::strategy::{Health, OtherAgent, OwnAgent, Request, StrategyInputs};
 use crate::health::{quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -20,25 +20,25 @@ use crate::reconcile::draft::Draft;
 
 /// Returns the inputs for a replacement request before any offer has been evaluated. The pod must
 /// have a slot.
-pub(super) fn of_new_request(
+pub(super) fn for_new_request(
     model: &Assessment<'_>,
     pod: SlotName,
     how: ReplaceOptions,
     cause: ReplaceCause,
-) -> Facts {
+) -> StrategyInputs {
     let reservation = model.state.reservation_of(pod);
     let volume = reservation.and_then(|id| model.observed.volumes_seen.get(id));
-    without_offers(model, &model.state, pod, how, cause, volume.copied())
+    inputs_without_offers(model, &model.state, pod, how, cause, volume.copied())
 }
 
 /// Returns the inputs for a pending replacement, including the offers of this planner pass, and for
 /// each agent the reason why its latest offer was refused.
-pub(super) fn of_search(
+pub(super) fn for_pending_request(
     draft: &Draft<'_>,
     pod: SlotName,
     request: ReplaceRequest,
-) -> (Facts, BTreeMap<AgentId, OfferRefusal>) {
-    let mut inputs = without_offers(
+) -> (StrategyInputs, BTreeMap<AgentId, OfferRefusal>) {
+    let mut inputs = inputs_without_offers(
         draft.model,
         &draft.state,
         pod,
@@ -46,7 +46,7 @@ pub(super) fn of_search(
         request.cause,
         draft.volume_seen(pod),
     );
-    inputs.searched = Some(draft.now().since(request.since));
+    inputs.search_duration = Some(draft.now().since(request.since));
     let mut refusals = draft.refusals.get(&pod).cloned().unwrap_or_default();
     if inputs.may_move() {
         match placing::could_move(draft, pod, inputs.request.leaves_first()) {
@@ -66,26 +66,26 @@ pub(super) fn of_search(
             }
         }
     }
-    inputs.refusal_may_end = offers_refused::explained(draft, &refusals).may_pass();
+    inputs.has_temporary_refusal = offers_refused::explained(draft, &refusals).may_pass();
     (inputs, refusals)
 }
 
-fn without_offers(
+fn inputs_without_offers(
     model: &Assessment<'_>,
     state: &PersistedState,
     pod: SlotName,
     how: ReplaceOptions,
     cause: ReplaceCause,
     volume: Option<VolumeSeen>,
-) -> Facts {
+) -> StrategyInputs {
     let slot = &state.slots()[pod];
     let request = Request {
-        how,
+        options: how,
         is_by_operator: cause == ReplaceCause::Operator,
         has_destination: slot.destination().is_some(),
         health: health(model, pod),
         is_host_excluded: exclusion::excluding_constraint(model, state, pod).is_some(),
-        voters: quorum::voters(state).len(),
+        voter_count: quorum::voters(state).len(),
         is_voter: slot.membership().has_vote(),
     };
     let is_host_away = quorum_loss::is_host_away(model, pod);
@@ -95,17 +95,19 @@ fn without_offers(
         !is_host_away && volume.is_some_and(|volume| volume.present)
     };
     let own_agent = match slot.placement() {
-        Some(own) if fallback::accepts(model, state, pod, own) => OwnAgent::Volume,
+        Some(own) if fallback::accepts_reservation(model, state, pod, own) => {
+            OwnAgent::Volume
+        }
         _ => OwnAgent::NoOffer,
     };
-    Facts {
+    StrategyInputs {
         request,
         other_agent: other_agent(model, state, pod, request.leaves_first()),
         own_agent,
-        is_host_away,
-        can_vacate,
-        refusal_may_end: false,
-        searched: None,
+        is_host_unreachable: is_host_away,
+        can_free_volume: can_vacate,
+        has_temporary_refusal: false,
+        search_duration: None,
     }
 }
 

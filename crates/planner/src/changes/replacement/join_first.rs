@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use etcd_launch::{DRAIN_TIME, SlotName};
 
-use super::{SEARCH_TIMEOUT, leave_first, repair};
+use super::{SEARCH_TIMEOUT, leave_first, start_repair};
 use crate::health::{assess, member_list};
 use crate::members::giving_up;
 use crate::members::removal::DueRemovals;
@@ -24,7 +24,7 @@ use crate::waiting::{Cause, WaitingReason};
 
 /// While a pod has both an old and a new voter, either one is removed after it has been down for
 /// this long.
-const DOWN_TIMEOUT: Duration = Duration::from_secs(60);
+const FAILED_VOTER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Adds or removes the second slot, which holds a pod's successor. This happens between planner
 /// passes, so that a slot name refers to the same slot throughout a pass.
@@ -33,21 +33,21 @@ pub(crate) fn update_slots(model: &mut Model) {
         let mut slots = model.state.slots().values();
         slots.find(|slot| is_due(model, slot)).map(Slot::pod)
     };
-    if let Some(pod) = find(may_add_slot) {
+    if let Some(pod) = find(may_add_successor_slot) {
         model.state.slots_mut().add_successor(pod, model.clock);
-    } else if let Some(pod) = find(may_remove_slot) {
-        remove_slot(model, pod.slot());
+    } else if let Some(pod) = find(may_remove_successor_slot) {
+        remove_successor_slot(model, pod.slot());
     }
 }
 
-fn may_add_slot(model: &Model, old: &Slot) -> bool {
+fn may_add_successor_slot(model: &Model, old: &Slot) -> bool {
     let mut slots = model.state.slots().iter();
     matches!(
         old.replacement(),
         Replacement::MethodChosen(ReplaceMethod::JoinFirst, Some(_))
     ) && slots
         .all(|(pod, slot)| pod == old.pod().slot() || !pod.is_leaving() && slot.votes())
-        && !retains_volume(&model.state)
+        && !has_retained_old_volume(&model.state)
         && !has_effect_in_flight(model, old.pod().slot())
         && old.runs()
         && !old.is_stop_requested()
@@ -57,7 +57,7 @@ fn may_add_slot(model: &Model, old: &Slot) -> bool {
 
 /// Whether the successor's slot can be dropped: the replacement was cancelled or has found no
 /// agent, and the successor has no member, task or effect in flight.
-fn may_remove_slot(model: &Model, old: &Slot) -> bool {
+fn may_remove_successor_slot(model: &Model, old: &Slot) -> bool {
     let is_abandoned = |new: &Slot| match *old.replacement() {
         Replacement::HandingOver(_, since) => {
             new.placement().is_none()
@@ -77,12 +77,12 @@ fn may_remove_slot(model: &Model, old: &Slot) -> bool {
         && !model.state.is_reseed_source(old.pod().slot())
 }
 
-fn remove_slot(model: &mut Model, pod: SlotName) {
+fn remove_successor_slot(model: &mut Model, pod: SlotName) {
     let Some(mut new) = model.state.slots_mut().remove_successor(pod.pod()) else {
         return;
     };
-    let had_voter = new.notes().was_used;
-    if let Some(volume) = new.vacate() {
+    let had_voter = new.reservation_flags().was_used;
+    if let Some(volume) = new.take_volume() {
         let why = Cause::OldMemberStays.to_string();
         model.state.leave_volume(
             volume,
@@ -93,7 +93,7 @@ fn remove_slot(model: &mut Model, pod: SlotName) {
 
 /// Whether the old volume of the previous replacement is still retained. Starting another
 /// replacement meanwhile would let retained volumes pile up.
-pub(super) fn retains_volume(state: &PersistedState) -> bool {
+pub(super) fn has_retained_old_volume(state: &PersistedState) -> bool {
     state
         .left_volumes()
         .iter()
@@ -154,8 +154,9 @@ pub(super) fn advance(draft: &mut Draft<'_>, old: SlotName) {
     }
     let model = draft.model;
     let has_failed = |slot: &Slot| {
-        model.is_witnessed_down(slot.name())
-            && slot.down_since().map(|since| now.since(since)) >= Some(DOWN_TIMEOUT)
+        model.is_confirmed_down(slot.name())
+            && slot.down_since().map(|since| now.since(since))
+                >= Some(FAILED_VOTER_TIMEOUT)
     };
     let successor = draft.state.slots().get(new);
     // etcd refuses to add the successor while the old voter is down.
@@ -166,7 +167,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, old: SlotName) {
     let why = if slot.replacement().is_cancelled() {
         Cause::Leaving(new)
     } else if successor.is_some_and(Slot::votes) {
-        Cause::Unproved(new)
+        Cause::NotHealthyLongEnough(new)
     } else {
         Cause::SuccessorNotVoter { successor: new }
     };
@@ -182,7 +183,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, old: SlotName) {
         && has_failed(new)
         && new.replacement().method().is_none()
     {
-        repair(new, ReplaceMethod::LeaveFirst);
+        start_repair(new, ReplaceMethod::LeaveFirst);
     }
     if draft.status(old).is_serving() {
         draft.wait(old, WaitingReason::MembershipUnsettled { why });

@@ -93,12 +93,17 @@ pub(super) fn retire(draft: &mut Draft<'_>, pod: SlotName, strategy: ReplaceMeth
     } else if let Some(quorum_risk) = quorum_risk {
         draft.wait(pod, quorum_risk.into());
     } else {
-        abandon(draft, pod, strategy == ReplaceMethod::InPlace, is_hung);
+        abandon_member(draft, pod, strategy == ReplaceMethod::InPlace, is_hung);
     }
 }
 
 /// Marks the member as lost, and gives up its reservation unless it is replaced in place.
-fn abandon(draft: &mut Draft<'_>, pod: SlotName, is_in_place: bool, is_hung: bool) {
+fn abandon_member(
+    draft: &mut Draft<'_>,
+    pod: SlotName,
+    is_in_place: bool,
+    is_hung: bool,
+) {
     let (now, why) = (draft.now(), reason(draft.slot(pod)));
     if !is_in_place {
         giving_up::abandon_placement(draft, pod, &why.to_string());

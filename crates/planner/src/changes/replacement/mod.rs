@@ -70,7 +70,7 @@ pub(crate) fn request(
 
 /// Records a replacement request during a planner pass. The offers of this pass are not declined,
 /// because the new member is placed in the next pass.
-pub(crate) fn request_now(
+pub(crate) fn request_during_pass(
     draft: &mut Draft<'_>,
     pod: SlotName,
     options: ReplaceOptions,
@@ -84,7 +84,7 @@ pub(crate) fn request_now(
 
 /// Starts to replace an unusable member, such as a corrupt member or a stuck learner, with the
 /// given strategy and without a request.
-pub(crate) fn repair(slot: &mut Slot, strategy: ReplaceMethod) {
+pub(crate) fn start_repair(slot: &mut Slot, strategy: ReplaceMethod) {
     slot.apply_replacement(ReplaceInput::Choose(strategy));
 }
 
@@ -154,7 +154,7 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
         let replacement = draft.slot(*pod).replacement();
         let since = replacement.request().map(|request| request.since);
         (
-            Priority::of(draft, *pod),
+            Priority::for_pod(draft, *pod),
             replacement.method().is_none(),
             is_up(draft, *pod),
             since,
@@ -207,12 +207,12 @@ fn obstacle(draft: &Draft<'_>, pod: SlotName) -> Option<WaitingReason> {
         draft.slot(pod).replacement().cause(),
         Some(ReplaceCause::Policy | ReplaceCause::Update | ReplaceCause::Maintenance)
     );
-    if is_automatic && status.gap().is_some() && !draft.model.is_witnessed_down(pod) {
+    if is_automatic && status.gap().is_some() && !draft.model.is_confirmed_down(pod) {
         let why = Cause::OldMemberMayServe { status };
         return Some(WaitingReason::MembershipUnsettled { why });
     }
     let (busy, _) = draft.state.slots().iter().find(|(other, slot)| {
-        let joins = other.is_leaving() || slot.membership().joins();
+        let joins = other.is_leaving() || slot.membership().is_joining();
         *other != pod && (slot.membership().is_lost() || joins && !is_down)
     })?;
     Some(WaitingReason::OneAtATime { busy })

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use etcd_launch::SlotName;
 
-use super::{cancel, has_begun, request_now, validate};
+use super::{cancel, has_begun, request_during_pass, validate};
 use crate::health::history;
 use crate::model::Model;
 use crate::model::state::{ReplaceCause, ReplaceOptions, Slot};
@@ -15,11 +15,11 @@ use crate::reconcile::draft::Draft;
 /// Requests the replacement of a member whose downtime exceeds `service.replace_after`: one member
 /// at a time, and only while the other members have a quorum.
 pub(crate) fn replace_failed_member(draft: &mut Draft<'_>) {
-    keep_returned_members(draft);
+    cancel_for_recovered_members(draft);
     // Wait only for another repair. The replacement of a serving member itself waits until all
     // voters are healthy, so waiting for it would deadlock.
     let is_repair = |(pod, slot): (SlotName, &Slot)| {
-        slot.is_to_be_replaced() && Priority::of(draft, pod) == Priority::Repair
+        slot.is_to_be_replaced() && Priority::for_pod(draft, pod) == Priority::Repair
     };
     if draft.state.slots().iter().any(is_repair) {
         return;
@@ -37,7 +37,7 @@ pub(crate) fn replace_failed_member(draft: &mut Draft<'_>) {
             Some(_)
                 if validate(draft.model, pod, options, ReplaceCause::Policy).is_ok() =>
             {
-                return request_now(draft, pod, options, ReplaceCause::Policy);
+                return request_during_pass(draft, pod, options, ReplaceCause::Policy);
             }
             _ => {}
         }
@@ -46,7 +46,7 @@ pub(crate) fn replace_failed_member(draft: &mut Draft<'_>) {
 
 /// Cancels an automatic replacement that has not begun if its member is up again. This can happen
 /// because a request may wait a long time for an agent.
-fn keep_returned_members(draft: &mut Draft<'_>) {
+fn cancel_for_recovered_members(draft: &mut Draft<'_>) {
     for pod in draft.slot_names() {
         let slot = draft.slot(pod);
         let is_pending = slot.replacement().cause() == Some(ReplaceCause::Policy)

@@ -35,8 +35,8 @@ fn has_unused_reservation(draft: &Draft<'_>, pod: SlotName) -> bool {
     let slot = draft.slot(pod);
     let is_vacant = *slot.membership() == Membership::Absent
         && !slot.runs()
-        && !slot.notes().was_used;
-    Priority::of(draft, pod) != Priority::Repair
+        && !slot.reservation_flags().was_used;
+    Priority::for_pod(draft, pod) != Priority::Repair
         && slot.placement().is_some()
         && is_vacant
         && !draft.accept_in_flight(pod)

@@ -10,7 +10,7 @@ use std::time::Duration;
 use etcd_launch::SlotName;
 
 use super::strategy::{
-    Choice, Facts, Health, OtherAgent, OwnAgent, Refusal, Strategy, Wait, choose,
+    Choice, Health, OtherAgent, OwnAgent, Refusal, Strategy, StrategyInputs, Wait, choose,
 };
 use super::{SEARCH_TIMEOUT, facts};
 use crate::health::{member_list, quorum};
@@ -34,7 +34,7 @@ pub(crate) fn preview(
     options: ReplaceOptions,
     destination: Option<&Hostname>,
 ) -> Preview {
-    let mut inputs = facts::of_new_request(model, pod, options, ReplaceCause::Operator);
+    let mut inputs = facts::for_new_request(model, pod, options, ReplaceCause::Operator);
     inputs.request.has_destination = destination.is_some();
     let allowed_agents =
         placing::free_agents(model, &model.state, pod, inputs.request.leaves_first());
@@ -67,7 +67,7 @@ pub(crate) fn preview(
     if model.session().is_none() {
         sentences.insert(0, "The replacement waits for a Mesos master".to_owned());
     }
-    if let Some(exclusion) = exclusion(model, &model.state, pod) {
+    if let Some(exclusion) = describe_exclusion(model, &model.state, pod) {
         sentences.push(format!("The constraint {exclusion}"));
     }
     if inputs.request.is_voter && quorum::voter_count(&model.state) == 1 {
@@ -96,7 +96,7 @@ struct PrecedingChanges {
 }
 
 impl PrecedingChanges {
-    fn of(model: &Model, pod: SlotName, inputs: Facts) -> Self {
+    fn of(model: &Model, pod: SlotName, inputs: StrategyInputs) -> Self {
         let mut preceding = PrecedingChanges::default();
         if inputs.request.health == Health::Down {
             return preceding;
@@ -154,18 +154,22 @@ impl PrecedingChanges {
 
 /// Returns the message that a placement constraint prevents rebuilding a serving member on its
 /// current host, and how the operator can override that.
-pub(super) fn excluded_host(
+pub(super) fn excluded_host_message(
     model: &Model,
     state: &PersistedState,
     pod: SlotName,
 ) -> String {
-    let exclusion = exclusion(model, state, pod).unwrap_or_default();
+    let exclusion = describe_exclusion(model, state, pod).unwrap_or_default();
     format!(
         "the constraint {exclusion}. To rebuild the member there nonetheless, use --in-place"
     )
 }
 
-fn exclusion(model: &Model, state: &PersistedState, pod: SlotName) -> Option<String> {
+fn describe_exclusion(
+    model: &Model,
+    state: &PersistedState,
+    pod: SlotName,
+) -> Option<String> {
     let constraint = exclusion::excluding_constraint(model, state, pod)?;
     let host = state.slots().get(pod)?.hostname()?;
     Some(format!("{constraint} excludes the member's host {host}"))
@@ -192,7 +196,7 @@ fn describe_agents(agents: &[&AgentFacts]) -> String {
 
 fn describe(
     choice: Choice,
-    inputs: Facts,
+    inputs: StrategyInputs,
     destination: Option<&Hostname>,
 ) -> Vec<String> {
     let seconds = SEARCH_TIMEOUT.as_secs();
@@ -218,44 +222,47 @@ fn describe(
         ],
         Choice::Wait(Wait::Health) => {
             let mut down = inputs;
-            (down.request.health, down.can_vacate) = (Health::Down, !inputs.is_host_away);
+            (down.request.health, down.can_free_volume) = (Health::Down, !inputs.is_host_unreachable);
             let if_down = match choose(down) {
                 Choice::Use(strategy) if strategy.needs_other_agent() => {
                     "it leaves first, and the new member goes to another agent"
                 }
                 Choice::Wait(Wait::Offers(_)) if destination.is_some() => "it leaves once that agent has offered enough resources",
-                other => outcome(other),
+                other => describe_outcome(other),
             };
             vec![
                 "The old member does not serve at the moment, and the replacement waits to see whether it returns".to_owned(),
                 format!("If it stays down, {if_down}"),
             ]
         }
-        Choice::Wait(Wait::Agent) if inputs.is_host_away && !inputs.request.allows_other_agent() => vec![
+        Choice::Wait(Wait::Agent) if inputs.is_host_unreachable && !inputs.request.allows_other_agent() => vec![
             "The member's host is unreachable, so a replacement in place waits until it returns".to_owned(),
         ],
-        Choice::Wait(Wait::Agent) if inputs.is_host_away => vec![
+        Choice::Wait(Wait::Agent) if inputs.is_host_unreachable => vec![
             "The member's host is unreachable, so the replacement waits for an agent".to_owned(),
         ],
         Choice::Wait(Wait::Agent) => {
-            let offered = choose(Facts { can_vacate: true, ..inputs });
-            vec![format!("Once its agent offers the old volume, {}", outcome(offered))]
+            let offered = choose(StrategyInputs { can_free_volume: true, ..inputs });
+            vec![format!("Once its agent offers the old volume, {}", describe_outcome(offered))]
         }
-        Choice::Wait(Wait::Offers(_)) => outcomes_of_search(inputs, destination),
-        other => vec![format!("As things are, {}", outcome(other))],
+        Choice::Wait(Wait::Offers(_)) => describe_search_outcomes(inputs, destination),
+        other => vec![format!("As things are, {}", describe_outcome(other))],
     }
 }
 
 /// Returns one sentence for each kind of offer that would end the search for an agent, and one for
 /// the case that no such offer arrives.
-fn outcomes_of_search(inputs: Facts, destination: Option<&Hostname>) -> Vec<String> {
+fn describe_search_outcomes(
+    inputs: StrategyInputs,
+    destination: Option<&Hostname>,
+) -> Vec<String> {
     let mut sentences = Vec::new();
-    let after_timeout = Facts {
-        searched: Some(Duration::MAX),
+    let after_timeout = StrategyInputs {
+        search_duration: Some(Duration::MAX),
         ..inputs
     };
     if inputs.may_move() {
-        let offered = choose(Facts {
+        let offered = choose(StrategyInputs {
             other_agent: OtherAgent::Offered,
             ..inputs
         });
@@ -263,11 +270,11 @@ fn outcomes_of_search(inputs: Facts, destination: Option<&Hostname>) -> Vec<Stri
             "If {} offers enough resources within {} s, {}",
             destination.map_or("another agent", |host| &host.0),
             SEARCH_TIMEOUT.as_secs(),
-            outcome(offered)
+            describe_outcome(offered)
         ));
     }
     if inputs.request.allows_own_agent() && inputs.own_agent == OwnAgent::NoOffer {
-        let offered = choose(Facts {
+        let offered = choose(StrategyInputs {
             own_agent: OwnAgent::OtherVolume,
             ..after_timeout
         });
@@ -278,14 +285,17 @@ fn outcomes_of_search(inputs: Facts, destination: Option<&Hostname>) -> Vec<Stri
         };
         sentences.push(format!(
             "{condition} its own agent has capacity for the new options, {}",
-            outcome(offered)
+            describe_outcome(offered)
         ));
     }
-    sentences.push(format!("Otherwise {}", outcome(choose(after_timeout))));
+    sentences.push(format!(
+        "Otherwise {}",
+        describe_outcome(choose(after_timeout))
+    ));
     sentences
 }
 
-fn outcome(choice: Choice) -> &'static str {
+fn describe_outcome(choice: Choice) -> &'static str {
     match choice {
         Choice::Use(Strategy::JoinFirst) => {
             "the new member joins there, and the old one leaves after that"

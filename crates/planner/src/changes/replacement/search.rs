@@ -19,7 +19,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, request: ReplaceRequ
     // to finish until the down member has a successor.
     let unsettled = if is_down {
         None
-    } else if join_first::retains_volume(&draft.state) {
+    } else if join_first::has_retained_old_volume(&draft.state) {
         Some(Cause::LastReplacement)
     } else {
         member_list::unsettled(draft)
@@ -36,7 +36,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, request: ReplaceRequ
         return draft.poll(pod, reason);
     }
 
-    let (inputs, refusals_by_agent) = facts::of_search(draft, pod, request);
+    let (inputs, refusals_by_agent) = facts::for_pending_request(draft, pod, request);
     let choice = strategy::choose(inputs);
     let refusals = offers_refused::explained(draft, &refusals_by_agent);
     if !matches!(choice, Choice::Use(strategy) if strategy.needs_other_agent()) {
@@ -66,7 +66,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, request: ReplaceRequ
             draft.wait(pod, WaitingReason::NoAgentLeft { hostname });
         }
         Choice::Refuse(Refusal::ExcludedHost) => {
-            let why = preview::excluded_host(draft.model, &draft.state, pod);
+            let why = preview::excluded_host_message(draft.model, &draft.state, pod);
             let why = format!("no other agent has offered enough resources, and {why}");
             draft
                 .slot_mut(pod)

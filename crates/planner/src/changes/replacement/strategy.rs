@@ -15,16 +15,16 @@
 use std::time::Duration;
 
 use super::SEARCH_TIMEOUT;
-use crate::model::state::{NewPlace, ReplaceMethod, ReplaceOptions};
+use crate::model::state::{ReplaceLocation, ReplaceMethod, ReplaceOptions};
 
 /// How long a replacement that cannot fall back to the member's own agent waits for a temporary
 /// obstacle to end, such as a port that is in use.
-const PORT_TIMEOUT: Duration = Duration::from_secs(600);
+const TEMPORARY_REFUSAL_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A replacement request, together with the state of the member to be replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Request {
-    pub(super) how: ReplaceOptions,
+    pub(super) options: ReplaceOptions,
     pub(super) is_by_operator: bool,
     /// Whether the request names the agent for the new member (`--to`). If so, the old member stays
     /// until that agent has made an offer.
@@ -33,7 +33,7 @@ pub(super) struct Request {
     /// Whether `node.placement_constraint` would refuse the member's host for a new member.
     pub(super) is_host_excluded: bool,
     /// How many pods have a voter.
-    pub(super) voters: usize,
+    pub(super) voter_count: usize,
     /// Whether the member to be replaced is a voter.
     pub(super) is_voter: bool,
 }
@@ -48,20 +48,20 @@ pub(super) enum Health {
 
 /// Everything that [`choose`] bases its decision on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Facts {
+pub(super) struct StrategyInputs {
     pub(super) request: Request,
     pub(super) other_agent: OtherAgent,
     pub(super) own_agent: OwnAgent,
     /// Whether the member's agent is unreachable, or missing from the Mesos master's list.
-    pub(super) is_host_away: bool,
+    pub(super) is_host_unreachable: bool,
     /// Whether the old volume can be freed for the new member: the member's task can be stopped, or
     /// Mesos offers the volume.
-    pub(super) can_vacate: bool,
+    pub(super) can_free_volume: bool,
     /// Whether an agent's offer was refused for a temporary reason, such as a port that is in use.
-    pub(super) refusal_may_end: bool,
+    pub(super) has_temporary_refusal: bool,
     /// How long the replacement has waited for offers. `None` for a request that has not been
     /// accepted yet.
-    pub(super) searched: Option<Duration>,
+    pub(super) search_duration: Option<Duration>,
 }
 
 /// Whether another agent could take the new member. Describes the most promising of the agents that
@@ -137,23 +137,23 @@ pub(super) enum Refusal {
 
 impl Request {
     pub(super) fn is_sole_voter(self) -> bool {
-        self.is_voter && self.voters == 1
+        self.is_voter && self.voter_count == 1
     }
 
     /// Whether the old member leaves before the new member joins on another agent. A member that
     /// does not serve leaves first, because etcd adds no member while a voter is down. The only
     /// voter never leaves first.
     pub(super) fn leaves_first(self) -> bool {
-        !self.is_sole_voter() && (self.how.force || self.health != Health::Serving)
+        !self.is_sole_voter() && (self.options.force || self.health != Health::Serving)
     }
 
     pub(super) fn allows_other_agent(self) -> bool {
-        self.how.place != NewPlace::InPlace
+        self.options.place != ReplaceLocation::InPlace
     }
 
     pub(super) fn allows_own_agent(self) -> bool {
         !self.is_sole_voter()
-            && self.how.place != NewPlace::Elsewhere
+            && self.options.place != ReplaceLocation::Elsewhere
             && !self.must_leave_host()
     }
 
@@ -164,12 +164,12 @@ impl Request {
         self.is_by_operator
             && self.is_host_excluded
             && self.health == Health::Serving
-            && self.how.place == NewPlace::Any
+            && self.options.place == ReplaceLocation::Any
             && !self.is_sole_voter()
     }
 }
 
-impl Facts {
+impl StrategyInputs {
     /// Whether both the request and the placement rules allow moving to an agent that currently has
     /// no member.
     pub(super) fn may_move(self) -> bool {
@@ -195,7 +195,7 @@ impl Strategy {
     }
 }
 
-pub(super) fn choose(inputs: Facts) -> Choice {
+pub(super) fn choose(inputs: StrategyInputs) -> Choice {
     if let Some(refusal) = refusal_of_new_request(inputs) {
         return Choice::Refuse(refusal);
     }
@@ -206,12 +206,12 @@ pub(super) fn choose(inputs: Facts) -> Choice {
         return Choice::Use(strategy);
     }
     let on_own_agent = on_own_agent(inputs);
-    let timeout = search_limit(inputs, on_own_agent);
-    if inputs.searched.unwrap_or_default() < timeout {
+    let timeout = search_timeout(inputs, on_own_agent);
+    if inputs.search_duration.unwrap_or_default() < timeout {
         return Choice::Wait(Wait::Offers(timeout));
     }
     if inputs.request.health == Health::Down
-        && !inputs.can_vacate
+        && !inputs.can_free_volume
         && !inputs.request.has_destination
     {
         return Choice::Wait(Wait::Agent);
@@ -225,9 +225,9 @@ pub(super) fn choose(inputs: Facts) -> Choice {
 
 /// Refuses a new request that cannot succeed in the current state. A request that was already
 /// accepted is not refused here, because the obstacle may be temporary.
-fn refusal_of_new_request(inputs: Facts) -> Option<Refusal> {
+fn refusal_of_new_request(inputs: StrategyInputs) -> Option<Refusal> {
     let request = inputs.request;
-    if inputs.searched.is_some() || !request.is_voter {
+    if inputs.search_duration.is_some() || !request.is_voter {
         return None;
     }
     if request.is_sole_voter()
@@ -235,13 +235,13 @@ fn refusal_of_new_request(inputs: Facts) -> Option<Refusal> {
     {
         return Some(Refusal::SoleVoter);
     }
-    if request.how.place == NewPlace::Elsewhere && !inputs.may_move() {
+    if request.options.place == ReplaceLocation::Elsewhere && !inputs.may_move() {
         return Some(Refusal::NoOtherAgent);
     }
     None
 }
 
-fn on_other_agent(inputs: Facts) -> Option<Strategy> {
+fn on_other_agent(inputs: StrategyInputs) -> Option<Strategy> {
     let request = inputs.request;
     if !request.allows_other_agent() {
         return None;
@@ -256,14 +256,14 @@ fn on_other_agent(inputs: Facts) -> Option<Strategy> {
         OtherAgent::Allowed if is_urgent => Some(Strategy::Evict),
         // The down member cannot wait until that agent is free, because the leaving member is only
         // removed after the down member.
-        OtherAgent::BeingVacated if is_urgent && inputs.is_host_away => {
+        OtherAgent::BeingVacated if is_urgent && inputs.is_host_unreachable => {
             Some(Strategy::TakeOverAgent)
         }
         OtherAgent::Allowed | OtherAgent::BeingVacated | OtherAgent::Unavailable => None,
     }
 }
 
-fn on_own_agent(inputs: Facts) -> Option<Strategy> {
+fn on_own_agent(inputs: StrategyInputs) -> Option<Strategy> {
     if !inputs.request.allows_own_agent() {
         return None;
     }
@@ -276,11 +276,11 @@ fn on_own_agent(inputs: Facts) -> Option<Strategy> {
 
 /// Returns how long to wait for offers before the strategy is final. Zero if no offer could change
 /// the strategy.
-fn search_limit(inputs: Facts, on_own_agent: Option<Strategy>) -> Duration {
+fn search_timeout(inputs: StrategyInputs, on_own_agent: Option<Strategy>) -> Duration {
     let lacks_own_agent = on_own_agent.is_none();
     let awaits_own_agent = lacks_own_agent && inputs.request.allows_own_agent();
-    if lacks_own_agent && inputs.refusal_may_end {
-        PORT_TIMEOUT
+    if lacks_own_agent && inputs.has_temporary_refusal {
+        TEMPORARY_REFUSAL_TIMEOUT
     } else if awaits_own_agent && inputs.own_agent == OwnAgent::NoOffer {
         2 * SEARCH_TIMEOUT
     } else if awaits_own_agent || inputs.may_move() {

@@ -107,7 +107,7 @@ pub(crate) fn replace_stuck_learners(draft: &mut Draft<'_>) {
         }
         let is_known = draft.model.task(index).is_some();
         // Another attempt on the same agent would meet the same closed port.
-        let blocked = links::failed(draft.model).find(|link| link.to == index);
+        let blocked = links::failed_links(draft.model).find(|link| link.to == index);
         let agent = draft
             .slot(index)
             .placement()
@@ -128,7 +128,7 @@ pub(crate) fn replace_stuck_learners(draft: &mut Draft<'_>) {
         } else {
             ReplaceMethod::LeaveFirst
         };
-        super::repair(draft.slot_mut(index), how);
+        super::start_repair(draft.slot_mut(index), how);
     }
 }
 
@@ -149,7 +149,7 @@ pub(crate) fn leave_unsuitable_places(draft: &mut Draft<'_>) {
         let slot = draft.slot(index);
         let place = slot.placement();
         let suits = place.is_none_or(|place| {
-            fallback::accepts(draft.model, &draft.state, index, place)
+            fallback::accepts_reservation(draft.model, &draft.state, index, place)
         });
         let is_formed = draft.state.cluster().is_formed();
         if suits || !is_formed || index.is_leaving() || slot.paused().is_some() {
@@ -157,7 +157,7 @@ pub(crate) fn leave_unsuitable_places(draft: &mut Draft<'_>) {
         }
         match slot.membership() {
             Membership::Learner(_) if !slot.is_to_be_replaced() => {
-                super::repair(draft.slot_mut(index), ReplaceMethod::LeaveFirst);
+                super::start_repair(draft.slot_mut(index), ReplaceMethod::LeaveFirst);
             }
             Membership::Absent if !slot.runs() && !draft.accept_in_flight(index) => {
                 let why = "the options need another reservation";

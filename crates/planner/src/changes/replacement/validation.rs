@@ -8,7 +8,7 @@ use crate::health::{member_list, quorum};
 use crate::model::assessment::Assessment;
 use crate::model::offer::Hostname;
 use crate::model::overrides::PlanName;
-use crate::model::state::{NewPlace, ReplaceCause, ReplaceOptions};
+use crate::model::state::{ReplaceCause, ReplaceLocation, ReplaceOptions};
 use crate::quorum_guard::{plan_order, stopping};
 use crate::waiting::{WaitingReason, WouldLoseQuorum};
 
@@ -95,7 +95,7 @@ pub fn validate(
     pod: SlotName,
     how: ReplaceOptions,
     cause: ReplaceCause,
-) -> Result<NewPlace, ReplaceRefusal> {
+) -> Result<ReplaceLocation, ReplaceRefusal> {
     let state = &model.state;
     let Some(slot) = state.slots().get(pod) else {
         return Ok(how.place);
@@ -122,7 +122,7 @@ pub fn validate(
             _ => ReplaceRefusal::PlanPaused(reason.to_string()),
         });
     }
-    let facts = facts::of_new_request(model, pod, how, cause);
+    let facts = facts::for_new_request(model, pod, how, cause);
     match strategy::choose(facts) {
         Choice::Refuse(Refusal::SoleVoter) => return Err(ReplaceRefusal::OnlyVoter),
         // Its advice, to leave out the flag, would be refused on an excluded host.
@@ -135,7 +135,7 @@ pub fn validate(
             Refusal::ExcludedHost | Refusal::NoOtherAgent | Refusal::NoCapacity,
         ) => {
             return Err(ReplaceRefusal::ExcludedHost {
-                cause: preview::excluded_host(model, state, pod),
+                cause: preview::excluded_host_message(model, state, pod),
                 needs_force: can_move_only_by_force(model, pod),
             });
         }
@@ -146,9 +146,9 @@ pub fn validate(
     }
     stopping::judge(model, pod)?;
     Ok(if facts.may_move() {
-        NewPlace::Elsewhere
+        ReplaceLocation::Elsewhere
     } else {
-        NewPlace::InPlace
+        ReplaceLocation::InPlace
     })
 }
 
@@ -156,10 +156,10 @@ pub fn validate(
 pub(crate) fn can_move_only_by_force(model: &Assessment<'_>, pod: SlotName) -> bool {
     let may_move = |force| {
         let how = ReplaceOptions {
-            place: NewPlace::Any,
+            place: ReplaceLocation::Any,
             force,
         };
-        facts::of_new_request(model, pod, how, ReplaceCause::Operator).may_move()
+        facts::for_new_request(model, pod, how, ReplaceCause::Operator).may_move()
     };
     may_move(true) && !may_move(false)
 }

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use etcd_launch::SlotName;
-use etcd_launch::volume_jobs::{self, NEW_WAL_BYTES, restore_bytes};
+use etcd_launch::volume_jobs::{self, NEW_WAL_BYTES, required_restore_bytes};
 
-use super::staging::{self, Verdict};
+use super::staging::{self, StopVerdict};
 use crate::changes::lifecycle::fencing;
 use crate::health::alarms::megabytes;
 use crate::model::Model;
@@ -23,8 +23,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// Returns the size in bytes of the largest backup that members with this target configuration can
 /// restore without making a second copy of it.
-pub(super) fn largest_in_place(target: &Target) -> u64 {
-    volume_jobs::largest_in_place(
+pub(super) fn max_in_place_restore_bytes(target: &Target) -> u64 {
+    volume_jobs::max_in_place_restore_bytes(
         target.program.version,
         target.tuning.quota_backend_bytes,
     )
@@ -34,7 +34,7 @@ pub(super) fn largest_in_place(target: &Target) -> u64 {
 /// not reported it. Old data that is set aside and has a backup counts as free, because it is
 /// deleted if the restore needs the space.
 #[must_use]
-pub fn available(model: &Model, pod: SlotName) -> Option<DiskRoom> {
+pub fn available_space(model: &Model, pod: SlotName) -> Option<DiskRoom> {
     let mut disk = model.seen(pod).disk_space_report?;
     let volume = reclaimable_volume(model, pod);
     if let Some(bytes) =
@@ -104,7 +104,7 @@ pub fn validate_all(
     target: &Target,
     disks: impl IntoIterator<Item = (SlotName, DiskRoom)>,
     backup_bytes: u64,
-    flags: Flags<'_>,
+    flags: RestoreFlags<'_>,
     is_serving: bool,
 ) -> Result<(), String> {
     // If the cluster is down and its data may be deleted, nothing is lost by trying.
@@ -117,7 +117,7 @@ pub fn validate_all(
         .try_for_each(|(pod, mut disk)| {
             // In a restore in place, the backup is downloaded to the volume and becomes the
             // database, so all free space is usable.
-            if backup_bytes <= largest_in_place(target) {
+            if backup_bytes <= max_in_place_restore_bytes(target) {
                 disk.snapshot_bytes = disk.free_bytes;
             }
             validate_disk(
@@ -132,7 +132,7 @@ pub fn validate_all(
 
 /// The flags of the `restore` command that affect the disk space check.
 #[derive(Clone, Copy, Debug)]
-pub struct Flags<'a> {
+pub struct RestoreFlags<'a> {
     /// `--fenced`.
     pub fenced: &'a [SlotName],
     /// `--delete-old-data`.
@@ -160,7 +160,7 @@ fn validate_disk(
     let after_deletion =
         disk.snapshot_bytes + disk.data_bytes.saturating_sub(NEW_WAL_BYTES) / copies;
     let deletion_helps = backup_bytes <= after_deletion;
-    let needed = restore_bytes(backup_bytes, copies, !without_saving);
+    let needed = required_restore_bytes(backup_bytes, copies, !without_saving);
     if backup_bytes <= disk.snapshot_bytes && needed <= disk.free_bytes
         || deletes_old && deletion_helps
     {
@@ -187,16 +187,16 @@ fn validate_disk(
 
 /// Checks disk space one last time before a restore stops the members. Pods whose restored data is
 /// already staged are skipped, because that data has its space.
-pub(crate) fn check(draft: &Draft<'_>, restore: &Restore) -> Verdict {
+pub(crate) fn check(draft: &Draft<'_>, restore: &Restore) -> StopVerdict {
     if awaits_deletion(draft) {
-        return Verdict::Wait;
+        return StopVerdict::Wait;
     }
-    let mut verdict = Verdict::Stop;
+    let mut verdict = StopVerdict::MayStop;
     for pod in draft.state.slots().names().filter(|pod| {
         !staging::is_staged(draft, *pod)
-            && !fencing::is_fenced(&draft.state.fenced(), draft.slot(*pod))
+            && !fencing::is_fenced(&draft.state.fenced_slots(), draft.slot(*pod))
     }) {
-        let disk = available(draft.model, pod);
+        let disk = available_space(draft.model, pod);
         if draft.status(pod).is_serving()
             && disk.is_none_or(|disk| disk.at < restore.since)
         {
@@ -206,15 +206,15 @@ pub(crate) fn check(draft: &Draft<'_>, restore: &Restore) -> Verdict {
                 .since(restore.since.max(connected.unwrap_or_default()))
                 >= REPORT_TIMEOUT
             {
-                return Verdict::Fail(format!(
+                return StopVerdict::Fail(format!(
                     "the executor of {pod} does not report its free disk space. Repair or replace the pod"
                 ));
             }
-            verdict = Verdict::Wait;
+            verdict = StopVerdict::Wait;
         } else if let Some(why) =
             disk.and_then(|disk| obstacle(draft, restore, pod, &disk))
         {
-            return Verdict::Fail(why);
+            return StopVerdict::Fail(why);
         }
     }
     verdict
@@ -229,8 +229,8 @@ fn obstacle(
     let is_serving = draft.model.has_quorum();
     match restore.source()? {
         RestoreSource::Backup { bytes, .. } => {
-            let flags = Flags {
-                fenced: &draft.state.fenced(),
+            let flags = RestoreFlags {
+                fenced: &draft.state.fenced_slots(),
                 deletes_old: restore.deletes_old,
                 without_saving: restore.without_saving,
             };

@@ -30,7 +30,7 @@ pub(crate) fn send_job_requests(draft: &mut Draft<'_>) {
         return;
     }
     for pod in draft.slot_names() {
-        let releases = releases(draft, pod);
+        let releases = permitted_releases(draft, pod);
         // Until the new cluster has formed, a rollback may still need a copy whose deletion is
         // permitted, so the executor is not asked to free that space yet.
         let needs_space = !releases.is_empty()
@@ -51,7 +51,7 @@ pub(crate) fn send_job_requests(draft: &mut Draft<'_>) {
             releases,
             needs_space,
         };
-        let has_job = report(draft.model, pod)
+        let has_job = latest_report(draft.model, pod)
             .is_some_and(|it| it.stage.is_some() || it.export.is_some());
         // Before a restore stops the members, send a request even without a job, because each reply
         // also reports the free disk space.
@@ -98,7 +98,7 @@ pub(crate) fn send_job_requests(draft: &mut Draft<'_>) {
 }
 
 /// Returns the set-aside copies of data that the slot's executor is permitted to delete now.
-fn releases(draft: &Draft<'_>, pod: SlotName) -> Vec<Release> {
+fn permitted_releases(draft: &Draft<'_>, pod: SlotName) -> Vec<Release> {
     let Some(volume) = draft.state.volume_of(pod) else {
         return Vec::new();
     };
@@ -113,7 +113,7 @@ fn releases(draft: &Draft<'_>, pod: SlotName) -> Vec<Release> {
             return None;
         }
         let voters = Voters::of(&draft.state, quorum::is_confirmed(draft.model));
-        let backups = Backups::of(draft.model, draft.now());
+        let backups = Backups::from_model(draft.model, draft.now());
         release_guard::permit(Subject::Copy(volume, copy), &backups, &voters).ok()
     });
     permits.filter_map(ReleasePermit::into_release).collect()
@@ -130,7 +130,7 @@ fn is_request_outdated(draft: &Draft<'_>, pod: SlotName, sent_at: Timestamp) -> 
         .any(|begun| sent_at < begun && begun <= draft.now())
 }
 
-pub(crate) fn note_report(model: &mut Model, report: VolumeReport) {
+pub(crate) fn record_report(model: &mut Model, report: VolumeReport) {
     let pod = model.state.slot_of_executor(report.pod, report.generation);
     let Some(pod) = pod.filter(|pod| model.runs(*pod)) else {
         return;
@@ -149,14 +149,14 @@ pub(crate) fn note_report(model: &mut Model, report: VolumeReport) {
             .record_set_aside(&volume, kept, model.target.members.into());
     }
     let now = model.clock;
-    model.update_seen(pod, |seen| seen.volume = Some((now, report)));
+    model.update_seen(pod, |seen| seen.volume_report = Some((now, report)));
     rollback::rank_sources(model);
 }
 
 /// Returns the latest volume report from the pod's current executor.
 #[must_use]
-pub fn report(model: &Model, pod: SlotName) -> Option<&VolumeReport> {
-    let (_, report) = model.seen(pod).volume.as_ref()?;
+pub fn latest_report(model: &Model, pod: SlotName) -> Option<&VolumeReport> {
+    let (_, report) = model.seen(pod).volume_report.as_ref()?;
     model
         .state
         .is_current_executor(pod, report.generation)
@@ -165,8 +165,17 @@ pub fn report(model: &Model, pod: SlotName) -> Option<&VolumeReport> {
 
 /// Returns how long the pod's executor has been silent, counted from the latest of its last report,
 /// the first request at `since`, and this scheduler's subscription to Mesos.
-pub(crate) fn silence(draft: &Draft<'_>, pod: SlotName, since: Timestamp) -> Duration {
-    let last_report_at = draft.model.seen(pod).volume.as_ref().map(|(at, _)| *at);
+pub(crate) fn silence_duration(
+    draft: &Draft<'_>,
+    pod: SlotName,
+    since: Timestamp,
+) -> Duration {
+    let last_report_at = draft
+        .model
+        .seen(pod)
+        .volume_report
+        .as_ref()
+        .map(|(at, _)| *at);
     let connected_at = draft.model.session().map(|it| it.since);
     draft
         .now()

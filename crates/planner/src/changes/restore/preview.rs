@@ -25,9 +25,9 @@ pub enum SafetyBackup {
 
 /// Returns how much of the current data would be saved if a backup were restored now.
 #[must_use]
-pub fn safety_backup(model: &Model, fenced: &[SlotName]) -> SafetyBackup {
+pub fn predict_safety_backup(model: &Model, fenced: &[SlotName]) -> SafetyBackup {
     let model = &assess(model);
-    let copies = saving::copies(model, &model.state, fenced, true);
+    let copies = saving::current_data_copies(model, &model.state, fenced, true);
     let intact = copies
         .iter()
         .filter(|(_, origin)| origin.is_voter && origin.reached != u64::MAX)
@@ -43,7 +43,7 @@ pub fn safety_backup(model: &Model, fenced: &[SlotName]) -> SafetyBackup {
 }
 
 /// The launch configurations with which voters have served.
-fn proven(model: &Model) -> impl Iterator<Item = &LaunchConfig> {
+fn working_configs(model: &Model) -> impl Iterator<Item = &LaunchConfig> {
     let voters = model.state.slots().values().filter(|slot| slot.votes());
     voters.filter_map(launch_config::last_working_config)
 }
@@ -52,7 +52,7 @@ fn proven(model: &Model) -> impl Iterator<Item = &LaunchConfig> {
 /// has served with the target's configuration yet. Otherwise returns `None`.
 fn untested_change(model: &Model) -> Option<String> {
     let target_config = model.target.launch_config(model.target.tls);
-    let mut changes = proven(model).map(|launch_config| {
+    let mut changes = working_configs(model).map(|launch_config| {
         launch_config::describe_change(launch_config, &target_config)
     });
     let first = changes.next()??;
@@ -85,7 +85,7 @@ pub(crate) fn options_obstacle(model: &Assessment<'_>) -> Option<String> {
                 >= target.tuning.quota_backend_bytes
             && launch_config.tuning.client_cert_auth >= target.tuning.client_cert_auth
     };
-    (!proven(model).all(supports_target)).then(|| {
+    (!working_configs(model).all(supports_target)).then(|| {
         "an update of etcd, its quota or mTLS has failed, and the backup may need it. Repair the update, or run `update cancel`"
             .to_owned()
     })
@@ -93,7 +93,7 @@ pub(crate) fn options_obstacle(model: &Assessment<'_>) -> Option<String> {
 
 /// Returns the warnings that an operator should read before restoring a backup, or `None` for a
 /// routine restore.
-pub(crate) fn remarks(
+pub(crate) fn warnings(
     model: &Model,
     fenced: &[SlotName],
     without_saving: bool,
@@ -111,7 +111,7 @@ pub(crate) fn remarks(
     let options_warning = change.map(|change| {
         format!("All members start with {change}, and none has served with that yet.")
     });
-    let backup_warning = match safety_backup(model, fenced) {
+    let backup_warning = match predict_safety_backup(model, fenced) {
         SafetyBackup::Impossible => Some(
             "NO SAFETY BACKUP IS EXPECTED: no volume was last seen with complete data. What the new members still \
              find there is saved, see `backup list`. If `status` names other directories, save those first.",

@@ -15,7 +15,7 @@ use crate::health::readings::Readings;
 use crate::health::{links, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::backup_proof::{BackupCheck, SLOW_LISTING};
+use crate::model::backup_proof::{BackupCheck, SLOW_LISTING_THRESHOLD};
 use crate::model::offer::ReservationId;
 use crate::model::state::{
     Lifecycle, Origin, PersistedState, PlacementStage, ReplacedCluster, Restore,
@@ -43,7 +43,7 @@ pub(crate) struct CurrentCluster {
 /// Returns the cluster that a restore or its rollback would replace now, and the volumes with its
 /// data. A cluster that is still forming counts too, because it may already serve clients without
 /// the scheduler having seen that.
-pub(crate) fn of_current_cluster(
+pub(crate) fn cluster_to_replace(
     draft: &Draft<'_>,
     restore: &Restore,
 ) -> Option<CurrentCluster> {
@@ -54,13 +54,18 @@ pub(crate) fn of_current_cluster(
         RestoreSource::Backup { id, .. } => Some(id.clone()),
         RestoreSource::Reseed(_) | RestoreSource::Rollback(_) => None,
     };
-    let mut copies = copies(model, state, &model.state.fenced(), replaced_by.is_some());
+    let mut copies = current_data_copies(
+        model,
+        state,
+        &model.state.fenced_slots(),
+        replaced_by.is_some(),
+    );
     // `--without-saving-present-data` gives up only the copies whose last entry or damage `status`
     // could show to the operator. A copy that is discovered later must still be saved.
     if restore.without_saving {
         for (volume, origin) in &mut copies {
             let end = state
-                .slot_with(volume)
+                .slot_with_reservation(volume)
                 .and_then(|pod| copies::last_entry(model, pod));
             origin.is_expendable = end.is_some() || origin.reached == u64::MAX;
         }
@@ -73,7 +78,7 @@ pub(crate) fn of_current_cluster(
 }
 
 /// The volumes that may have the current cluster's data.
-pub(super) fn copies(
+pub(super) fn current_data_copies(
     model: &Assessment<'_>,
     state: &PersistedState,
     fenced: &[SlotName],
@@ -81,7 +86,7 @@ pub(super) fn copies(
 ) -> Vec<(ReservationId, Origin)> {
     let has_data = |(pod, slot): &(SlotName, &Slot)| {
         let serves = model.is_seen_serving(*pod);
-        let is_gone = slot.notes().host_gone || fenced.contains(pod);
+        let is_gone = slot.reservation_flags().host_gone || fenced.contains(pod);
         let is_empty = is_for_backup
             && model
                 .seen(*pod)
@@ -106,7 +111,7 @@ pub(super) fn copies(
             let reached = match state.volume_fault(pod) {
                 Some(VolumeFault::Damaged) => u64::MAX,
                 _ if links::is_data_deleted(model, pod) => u64::MAX,
-                _ => slot.reached().map_or(0, |it| it.index),
+                _ => slot.wal_high_water_mark().map_or(0, |it| it.index),
             };
             let origin = Origin {
                 is_voter: slot.votes(),
@@ -135,7 +140,7 @@ pub(crate) fn record_stop(
         .filter(|slot| slot.membership().member_id().is_some());
     // The volume of a replaced member has no writes that the other voters lack, provided that
     // enough of their volumes are intact for a complete safety backup.
-    let is_complete = preview::safety_backup(model, &model.state.fenced())
+    let is_complete = preview::predict_safety_backup(model, &model.state.fenced_slots())
         == preview::SafetyBackup::Complete;
     // Each voter has all the writes on a former member's volume, so it is enough if one intact
     // voter's copy will be saved.
@@ -178,16 +183,16 @@ pub(super) fn obstacle(model: &Assessment<'_>, fenced: &[SlotName]) -> Option<St
     let state = &model.state;
     let replaced =
         ReplacedCluster::new(state.cluster().reported_id()?, quorum::voters(state).len());
-    let copies = copies(model, state, fenced, true);
+    let copies = current_data_copies(model, state, fenced, true);
     let required_copies = replaced.read_quorum
         + copies.iter().filter(|(_, origin)| !origin.is_voter).count();
     let pods = copies
         .iter()
-        .filter_map(|(volume, _)| state.slot_with(volume));
+        .filter_map(|(volume, _)| state.slot_with_reservation(volume));
     let (readable, unreadable): (Vec<SlotName>, Vec<SlotName>) = pods.partition(|pod| {
         !pod.is_leaving()
             && model.target.wants(*pod)
-            && !state.slots()[*pod].is_held_paused()
+            && !state.slots()[*pod].stays_paused_in_restore()
     });
     if readable.len() >= required_copies {
         return None;
@@ -204,14 +209,14 @@ pub(super) fn obstacle(model: &Assessment<'_>, fenced: &[SlotName]) -> Option<St
 
 /// Returns a refusal message if all voters with data are fenced. `--fenced` only states that hosts
 /// are off, and is no consent to losing all current data.
-pub(super) fn why_all_is_fenced(
+pub(super) fn all_fenced_refusal(
     state: &PersistedState,
     fenced: &[SlotName],
 ) -> Option<String> {
     let with_data = state
         .slots()
         .iter()
-        .filter(|(_, it)| it.votes() && !it.notes().host_gone);
+        .filter(|(_, it)| it.votes() && !it.reservation_flags().host_gone);
     let pods: Vec<SlotName> = with_data.map(|(pod, _)| pod).collect();
     (!pods.is_empty() && pods.iter().all(|it| fenced.contains(it))).then(|| {
         "the current data cannot be saved: all members that have it are fenced. Nothing has changed. To \
@@ -247,7 +252,7 @@ pub(crate) fn has_newer_data(state: &PersistedState, copy: KeptData) -> bool {
 pub(crate) fn record_reseed(state: &mut PersistedState) {
     if state.lifecycle() == Lifecycle::Joining
         && let Some(source) = state.restore().and_then(Restore::member)
-        && let Some(successor) = state.known_cluster()
+        && let Some(successor) = state.formed_cluster_id()
     {
         state.record_reseed(source.identity, successor);
     }
@@ -296,7 +301,7 @@ fn unconfirmed_backup<'a>(
         return None;
     }
     let restore = state.restore()?;
-    let (backups, voters) = (Backups::of(model, now), Voters::of(state, false));
+    let (backups, voters) = (Backups::from_model(model, now), Voters::of(state, false));
     let mut unconfirmed_id = None;
     for volume in state.slots().values().filter_map(Slot::volume) {
         for copy in &volume.contents().copies {
@@ -337,7 +342,7 @@ fn is_on_former_volume(state: &PersistedState, cluster: ClusterId) -> bool {
         .iter()
         .filter(|volume| volume.placement().stage != PlacementStage::GivenUp);
     let mut copies = left.flat_map(|volume| &volume.contents().copies);
-    copies.any(|copy| copy.cluster_id == cluster && copy.is_awaited())
+    copies.any(|copy| copy.cluster_id == cluster && copy.is_needed_for_safety_backup())
 }
 
 /// Records that the last members' copies of a replaced cluster were lost without a backup. The
@@ -398,7 +403,7 @@ fn why_unconfirmed(draft: &Draft<'_>) -> Option<String> {
         Some(why) => why.to_owned(),
         None => format!(
             "listing the backup store takes more than {} s",
-            SLOW_LISTING.as_secs()
+            SLOW_LISTING_THRESHOLD.as_secs()
         ),
     };
     Some(format!(
@@ -437,16 +442,17 @@ pub(super) fn awaits_report(state: &PersistedState, volume: &Volume) -> bool {
 /// Returns the progress of the first attempt to save the replaced data, and the pod whose step in
 /// the `restore` plan shows that progress. After a failed attempt, the data stays on the volumes,
 /// and the plan does not wait for further attempts.
-pub(super) fn first_attempt(model: &Model) -> Option<(SlotName, WaitingReason)> {
+pub(super) fn first_save_progress(model: &Model) -> Option<(SlotName, WaitingReason)> {
     let persisted = &model.state;
-    let replaced = to_be_saved(persisted)
+    let replaced = clusters_to_save(persisted)
         .filter(|it| it.failures.in_a_row == 0)
         .last()?;
     let export = persisted
         .export()
         .filter(|export| export.copy.owner.cluster_id == replaced.cluster_id);
-    let uploader = export
-        .and_then(|export| Some((persisted.slot_with(export.volume.id())?, export)));
+    let uploader = export.and_then(|export| {
+        Some((persisted.slot_with_reservation(export.volume.id())?, export))
+    });
     let progress = match uploader
         .map(|(pod, export)| (pod, export::progress(model, export)))
     {
@@ -467,7 +473,7 @@ pub(super) fn first_attempt(model: &Model) -> Option<(SlotName, WaitingReason)> 
 
 /// Returns the replaced clusters whose data is on volumes and has no backup yet, except for the
 /// cluster from which a reseed is just starting.
-pub(crate) fn to_be_saved(
+pub(crate) fn clusters_to_save(
     state: &PersistedState,
 ) -> impl Iterator<Item = &ReplacedCluster> {
     let on_volumes = state

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::volume_jobs::{JobState, Stage, largest_staged};
+use etcd_launch::volume_jobs::{JobState, Stage, max_staged_bytes};
 use etcd_launch::{Identity, SlotName};
 
 use super::{disk_space, jobs};
@@ -29,10 +29,10 @@ use crate::waiting::StagingProgress;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Whether the members may stop for a restore.
-pub(crate) enum Verdict {
+pub(crate) enum StopVerdict {
     Wait,
     /// The members may stop now, because the restored data is staged or staging is not possible.
-    Stop,
+    MayStop,
     Fail(String),
 }
 
@@ -41,7 +41,7 @@ pub(crate) enum Verdict {
 /// # Errors
 ///
 /// Returns why no backup can be staged.
-pub fn capacity(model: &Model) -> Result<u64, String> {
+pub fn max_backup_bytes(model: &Model) -> Result<u64, String> {
     let model = &assess(model);
     let (state, target) = (&model.state, &model.target);
     if let Some(pod) = state
@@ -63,7 +63,7 @@ pub fn capacity(model: &Model) -> Result<u64, String> {
         else {
             return Err(format!("{pod} is not running"));
         };
-        if slot.notes().host_gone || quorum_loss::is_host_away(model, pod) {
+        if slot.reservation_flags().host_gone || quorum_loss::is_host_away(model, pod) {
             return Err(format!("the host of {pod} is unreachable"));
         }
         if model.status(pod).is_fault() {
@@ -76,15 +76,15 @@ pub fn capacity(model: &Model) -> Result<u64, String> {
         if !is_current || slot.has_moved() || state.runs_adopted_task(slot) {
             return Err(format!("{pod} does not run with the current options"));
         }
-        let disk = disk_space::available(model, pod);
+        let disk = disk_space::available_space(model, pod);
         let database = model.readings(pod).map(|readings| readings.db_size_bytes());
         let used = database
             .max(disk.map(|it| it.data_bytes))
             .unwrap_or_default();
         let free = (placement.volume_size().0 << 20).saturating_sub(used);
-        largest = largest.min(largest_staged(
+        largest = largest.min(max_staged_bytes(
             disk.map_or(free, |it| it.free_bytes.min(free)),
-            disk_space::largest_in_place(target),
+            disk_space::max_in_place_restore_bytes(target),
         ));
     }
     Ok(largest)
@@ -134,7 +134,7 @@ pub(crate) fn begin(draft: &mut Draft<'_>) {
     if draft.state.staging().is_none()
         && let Some(restore) = expected_restore(draft.model, &draft.state)
         && let Some(RestoreSource::Backup { bytes, .. }) = restore.source()
-        && capacity(draft.model).is_ok_and(|largest| *bytes <= largest)
+        && max_backup_bytes(draft.model).is_ok_and(|largest| *bytes <= largest)
         && !disk_space::awaits_deletion(draft)
     {
         let pods: Vec<SlotName> = draft.wanted_pods().collect();
@@ -151,32 +151,36 @@ pub(crate) fn begin(draft: &mut Draft<'_>) {
 
 /// Starts or monitors the staging of a backup that has passed its check, and returns whether the
 /// members may stop.
-pub(crate) fn advance_staging(draft: &mut Draft<'_>, fenced: &[SlotName]) -> Verdict {
+pub(crate) fn advance_staging(draft: &mut Draft<'_>, fenced: &[SlotName]) -> StopVerdict {
     let Some(staging) = draft.state.staging() else {
         begin(draft);
         return if draft.state.staging().is_some() {
-            Verdict::Wait
+            StopVerdict::Wait
         } else {
-            Verdict::Stop
+            StopVerdict::MayStop
         };
     };
-    let mut verdict = Verdict::Stop;
-    for pod in pods(staging).filter(|pod| !fenced.contains(pod)) {
+    let mut verdict = StopVerdict::MayStop;
+    for pod in staging_pods(staging).filter(|pod| !fenced.contains(pod)) {
         let launch = draft.state.slots().get(pod).and_then(|it| it.running());
         if launch.is_none_or(|it| it.issued > staging.since) {
-            return Verdict::Fail(format!("the task of {pod} ended during staging"));
+            return StopVerdict::Fail(format!("the task of {pod} ended during staging"));
         }
-        match state(draft.model, staging, pod) {
+        match job_state(draft.model, staging, pod) {
             Some(JobState::Done) => {}
-            Some(JobState::Failed(why)) => return Verdict::Fail(format!("{pod}: {why}")),
+            Some(JobState::Failed(why)) => {
+                return StopVerdict::Fail(format!("{pod}: {why}"));
+            }
             Some(JobState::NoCapacity(_)) => {}
-            _ if jobs::silence(draft, pod, staging.since) >= RESPONSE_TIMEOUT => {
+            _ if jobs::silence_duration(draft, pod, staging.since)
+                >= RESPONSE_TIMEOUT =>
+            {
                 let seconds = RESPONSE_TIMEOUT.as_secs();
-                return Verdict::Fail(format!(
+                return StopVerdict::Fail(format!(
                     "the executor of {pod} has not answered for {seconds} s"
                 ));
             }
-            _ => verdict = Verdict::Wait,
+            _ => verdict = StopVerdict::Wait,
         }
     }
     verdict
@@ -184,10 +188,11 @@ pub(crate) fn advance_staging(draft: &mut Draft<'_>, fenced: &[SlotName]) -> Ver
 
 pub(super) fn is_staged(draft: &Draft<'_>, pod: SlotName) -> bool {
     let staging = draft.state.staging();
-    staging.and_then(|staging| state(draft.model, staging, pod)) == Some(&JobState::Done)
+    staging.and_then(|staging| job_state(draft.model, staging, pod))
+        == Some(&JobState::Done)
 }
 
-fn pods(staging: &Staging) -> impl Iterator<Item = SlotName> + use<> {
+fn staging_pods(staging: &Staging) -> impl Iterator<Item = SlotName> + use<> {
     (0..).map(SlotName::of).take(staging.initial_members.len())
 }
 
@@ -197,8 +202,12 @@ fn attempt_id(model: &Model, staging: &Staging) -> Option<String> {
     Some(format!("{}-{}", staging.token, model.session()?.since.0))
 }
 
-fn state<'m>(model: &'m Model, staging: &Staging, pod: SlotName) -> Option<&'m JobState> {
-    let job = jobs::report(model, pod)?.stage.as_ref()?;
+fn job_state<'m>(
+    model: &'m Model,
+    staging: &Staging,
+    pod: SlotName,
+) -> Option<&'m JobState> {
+    let job = jobs::latest_report(model, pod)?.stage.as_ref()?;
     (Some(&job.id) == attempt_id(model, staging).as_ref()).then_some(&job.state)
 }
 
@@ -209,7 +218,7 @@ pub(super) fn job(draft: &Draft<'_>, pod: SlotName) -> Option<Stage> {
     let RestoreSource::Backup { path, bytes, .. } = restore.source()? else {
         return None;
     };
-    let position = pods(staging).position(|it| it == pod)?;
+    let position = staging_pods(staging).position(|it| it == pod)?;
     let (cluster_id, members) =
         (draft.turn.identify_initial_members)(&staging.token, &staging.initial_members)
             .ok()?;
@@ -235,7 +244,8 @@ pub(super) fn progress(model: &Model) -> Option<StagingProgress> {
     let RestoreSource::Backup { bytes, .. } = restore.source()? else {
         return None;
     };
-    let jobs = pods(staging).map(|pod| (pod, state(model, staging, pod).cloned()));
+    let jobs =
+        staging_pods(staging).map(|pod| (pod, job_state(model, staging, pod).cloned()));
     Some(StagingProgress {
         megabytes: megabytes(*bytes),
         jobs: jobs.collect(),

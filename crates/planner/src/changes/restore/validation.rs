@@ -31,7 +31,7 @@ pub enum RestoreRefusal {
     NotFormed,
     /// Another restore is in progress, and only one may run at a time.
     #[error("{0} is being restored. See `plan status restore`")]
-    UnderWay(String),
+    InProgress(String),
     /// A reseed is refused because the cluster still has a quorum.
     #[error("the cluster has a quorum. Replace the pods that are down")]
     HasQuorum,
@@ -41,7 +41,7 @@ pub enum RestoreRefusal {
         "most members still run, and may serve clients that the scheduler does not see. If they do \
          not, name them with --fenced"
     )]
-    MostRun,
+    MajorityStillRunning,
     /// These members may still serve clients, whose writes would be lost.
     #[error(
         "{0} may serve clients, and what they have written would be lost. Make the scheduler reach \
@@ -56,7 +56,7 @@ pub enum RestoreRefusal {
          --without-saving-present-data keeps their data, and the scheduler must reach these members for it. If \
          you have just switched their hosts off, try again in 1 min"
     )]
-    Serves(String),
+    RecentlyServed(String),
     /// The pod is named both as the source of the reseed and in `--fenced`.
     #[error("{0} cannot be both fenced and the source of the data")]
     SourceFenced(SlotName),
@@ -69,7 +69,7 @@ pub enum RestoreRefusal {
     /// Another obstacle, which the text describes: for example, old members may still serve
     /// clients, or the restored members might fail to serve.
     #[error("{0}")]
-    Unreachable(String),
+    Blocked(String),
 }
 
 /// Checks whether a backup can be restored now. The hosts of the `fenced` pods are assumed never to
@@ -84,12 +84,12 @@ pub fn validate_backup_restore(
 ) -> Result<(), RestoreRefusal> {
     let model = &assess(model);
     validate_request(model)?;
-    validate_stop(model, fenced, CurrentData::Saved)
+    validate_stop(model, fenced, CurrentDataHandling::Saved)
 }
 
 /// What happens to the data of the cluster that a restore or reseed stops.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CurrentData {
+pub(crate) enum CurrentDataHandling {
     /// The data is saved in a safety backup.
     Saved,
     /// The data may be lost, because the operator passed `--without-saving-present-data`.
@@ -106,40 +106,41 @@ pub(crate) enum CurrentData {
 pub(crate) fn validate_stop(
     model: &Assessment<'_>,
     fenced: &[SlotName],
-    data: CurrentData,
+    data: CurrentDataHandling,
 ) -> Result<(), RestoreRefusal> {
     let is_formed = model.state.cluster().is_formed();
     let mut obstacle =
         why_unreachable(model, fenced).or_else(|| preview::options_obstacle(model));
-    if is_formed && data == CurrentData::Saved {
+    if is_formed && data == CurrentDataHandling::Saved {
         obstacle = obstacle
-            .or_else(|| saving::why_all_is_fenced(&model.state, fenced))
+            .or_else(|| saving::all_fenced_refusal(&model.state, fenced))
             .or_else(|| saving::obstacle(model, fenced));
     }
     if let Some(why) = obstacle {
-        return Err(RestoreRefusal::Unreachable(why));
+        return Err(RestoreRefusal::Blocked(why));
     }
     match data {
         _ if !is_formed => Ok(()),
-        CurrentData::AlreadySaved => Ok(()),
+        CurrentDataHandling::AlreadySaved => Ok(()),
         // The operator has accepted that a reseed loses the writes that only other members have.
         // But if a member serves, the cluster may have accepted more writes since, so refuse.
-        CurrentData::Reseeded => match serving_member_names(model) {
+        CurrentDataHandling::Reseeded => match serving_member_names(model) {
             Some(_) => Err(RestoreRefusal::HasQuorum),
             None => Ok(()),
         },
-        CurrentData::Saved
-            if preview::safety_backup(model, fenced) != SafetyBackup::Impossible =>
+        CurrentDataHandling::Saved
+            if preview::predict_safety_backup(model, fenced)
+                != SafetyBackup::Impossible =>
         {
             Ok(())
         }
-        CurrentData::Saved | CurrentData::Expendable => {
+        CurrentDataHandling::Saved | CurrentDataHandling::Expendable => {
             if let Some(members) = serving_member_names(model) {
-                return Err(RestoreRefusal::Serves(members));
+                return Err(RestoreRefusal::RecentlyServed(members));
             }
             // Members whose volumes are being checked can be ignored here, because the restore
             // waits for their results before it stops any member.
-            let ignored = [fenced, &awaiting_volume_check(model)].concat();
+            let ignored = [fenced, &voters_awaiting_volume_check(model)].concat();
             check_no_client_is_served(model, &ignored).map_err(RestoreRefusal::MayServe)
         }
     }
@@ -154,7 +155,7 @@ fn validate_request(model: &Assessment<'_>) -> Result<(), RestoreRefusal> {
     if let Some(restore) = restore {
         let is_busy = restore.awaits_check() || !is_stuck(model);
         if is_busy && state.lifecycle() != Lifecycle::Joining {
-            return Err(RestoreRefusal::UnderWay(restore.what.clone()));
+            return Err(RestoreRefusal::InProgress(restore.what.clone()));
         }
     } else if !is_formed
         && !state.lifecycle().lacks_source()
@@ -162,8 +163,8 @@ fn validate_request(model: &Assessment<'_>) -> Result<(), RestoreRefusal> {
     {
         return Err(RestoreRefusal::NotFormed);
     }
-    if is_formed && let Some(members) = members_serving_only_clients(model) {
-        return Err(RestoreRefusal::Serves(members));
+    if is_formed && let Some(members) = serving_members_unreachable_by_scheduler(model) {
+        return Err(RestoreRefusal::RecentlyServed(members));
     }
     Ok(())
 }
@@ -180,12 +181,14 @@ pub fn validate_restore_without_saving(
 ) -> Result<(), RestoreRefusal> {
     let model = &assess(model);
     validate_request(model)?;
-    validate_stop(model, fenced, CurrentData::Expendable)
+    validate_stop(model, fenced, CurrentDataHandling::Expendable)
 }
 
 fn serving_refusal(model: &Assessment<'_>, members: String) -> RestoreRefusal {
-    serving_member_names(model)
-        .map_or(RestoreRefusal::MayServe(members), RestoreRefusal::Serves)
+    serving_member_names(model).map_or(
+        RestoreRefusal::MayServe(members),
+        RestoreRefusal::RecentlyServed,
+    )
 }
 
 /// Succeeds if no group of unfenced members can have a quorum. Otherwise the error lists the
@@ -218,7 +221,7 @@ pub(crate) fn serving_member_names(model: &Assessment<'_>) -> Option<String> {
 
 /// Returns a voter that was just launched and would form a majority with the other running voters.
 /// The lack of a quorum so far then proves nothing, because a leader may be elected at any moment.
-pub(crate) fn may_bring_quorum_back(
+pub(crate) fn voter_that_may_restore_quorum(
     draft: &Draft<'_>,
     restore: &Restore,
 ) -> Option<SlotName> {
@@ -247,7 +250,7 @@ pub(crate) fn may_bring_quorum_back(
 
 /// Returns the voters without usable data that were just launched to check their volumes again.
 /// Their executors will soon report whether these members can serve.
-pub(crate) fn awaiting_volume_check(model: &Assessment<'_>) -> Vec<SlotName> {
+pub(crate) fn voters_awaiting_volume_check(model: &Assessment<'_>) -> Vec<SlotName> {
     let mut voters = quorum::voters(&model.state);
     voters.retain(|voter| {
         let launch = model.running(*voter);
@@ -261,7 +264,7 @@ pub(crate) fn awaiting_volume_check(model: &Assessment<'_>) -> Vec<SlotName> {
 
 /// Returns the names of the members that serve clients, if the scheduler itself is served by none
 /// of them and so cannot save their data.
-fn members_serving_only_clients(model: &Assessment<'_>) -> Option<String> {
+fn serving_members_unreachable_by_scheduler(model: &Assessment<'_>) -> Option<String> {
     let serves_scheduler = Reason::ServesScheduler;
     let mut voters = quorum::voters(&model.state).into_iter();
     let is_reached = voters.any(|voter| model.finding(voter).reason == serves_scheduler);
@@ -303,10 +306,10 @@ pub fn validate_reseed(
     if !model.state.cluster().is_formed() {
         return match (model.state.lifecycle(), model.state.restore()) {
             (Lifecycle::AwaitingSource(SwitchStep::Stopped), _) => validate_source(model, source_pod, fenced),
-            (Lifecycle::AwaitingSource(_), _) => Err(RestoreRefusal::Unreachable(
+            (Lifecycle::AwaitingSource(_), _) => Err(RestoreRefusal::Blocked(
                 "members of the failed restore still run. Restore a backup, or wait until they have stopped".to_owned(),
             )),
-            (_, Some(restore)) => Err(RestoreRefusal::UnderWay(restore.what.clone())),
+            (_, Some(restore)) => Err(RestoreRefusal::InProgress(restore.what.clone())),
             (_, None) => Err(RestoreRefusal::NotFormed),
         };
     }
@@ -315,8 +318,8 @@ pub fn validate_reseed(
     if model.has_quorum() {
         return Err(RestoreRefusal::HasQuorum);
     }
-    if let Some(members) = members_serving_only_clients(model) {
-        return Err(RestoreRefusal::Serves(members));
+    if let Some(members) = serving_members_unreachable_by_scheduler(model) {
+        return Err(RestoreRefusal::RecentlyServed(members));
     }
     let may_vote = |voter: &&SlotName| !fenced.contains(voter) && may_run(model, **voter);
     let running: Vec<&SlotName> = voters.iter().filter(may_vote).collect();
@@ -324,9 +327,9 @@ pub fn validate_reseed(
     if voter_count > 1 && running.len() >= quorum::majority(voter_count) {
         if !quorum_loss::are_scattered(&model.state, &running)
             && !quorum_loss::is_deadlocked(model)
-            && !reseed::is_choice_open(model)
+            && !reseed::is_current_cluster_uncertain(model)
         {
-            return Err(RestoreRefusal::MostRun);
+            return Err(RestoreRefusal::MajorityStillRunning);
         }
         // A majority can run without forming a quorum, for example if all hosts have changed their
         // addresses. Allow the reseed then, but only if no client can be served.
@@ -334,7 +337,7 @@ pub fn validate_reseed(
             .map_err(|members| serving_refusal(model, members))?;
     }
     validate_request(model)?;
-    validate_stop(model, fenced, CurrentData::Reseeded)?;
+    validate_stop(model, fenced, CurrentDataHandling::Reseeded)?;
     validate_source(model, source_pod, fenced)
 }
 
@@ -368,7 +371,7 @@ fn has_started(model: &Model, pod: SlotName) -> Option<bool> {
     let Some(launch) = model.running(pod) else {
         return Some(false);
     };
-    let is_gone = model.state.slots()[pod].notes().host_gone;
+    let is_gone = model.state.slots()[pod].reservation_flags().host_gone;
     if launch.paused || is_gone || model.is_unreachable(pod) {
         return Some(false);
     }

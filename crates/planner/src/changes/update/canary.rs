@@ -28,7 +28,7 @@ pub(super) fn obstacle(
             && !differs(model, slot)
     };
     let updated = state.slots().values().filter(is_updated);
-    let is_unproven = |slot: &&Slot| slot.updating().is_some() || !slot.votes();
+    let is_unproven = |slot: &&Slot| slot.update_attempt().is_some() || !slot.votes();
     // If several members have the new options, prefer one that has proved healthy as the canary.
     let canary = updated.min_by_key(is_unproven)?;
     if is_unproven(&canary) {

@@ -9,7 +9,7 @@ use crate::model::target::{LaunchConfig, Needs, Target};
 
 /// Returns `cause`, followed by the names of the options in which the target differs from what the
 /// pod's member last ran with.
-pub(crate) fn append_to(
+pub(crate) fn append_to_cause(
     cause: &str,
     state: &PersistedState,
     target: &Target,
@@ -20,12 +20,17 @@ pub(crate) fn append_to(
     };
     let mut options = Vec::new();
     if let Some(previous) = launch_config::last_working_config(slot) {
-        options.extend(of_launch_config(previous, target));
+        options.extend(changed_in_launch_config(previous, target));
     }
     if let Some(placement) = previous_placement(state, pod) {
-        let needs = slot.updating().and_then(|updating| updating.previous_needs);
-        options.extend(of_needs(needs.unwrap_or(placement.needs), target.needs));
-        options.extend(of_placement(placement, target));
+        let needs = slot
+            .update_attempt()
+            .and_then(|updating| updating.previous_needs);
+        options.extend(changed_in_needs(
+            needs.unwrap_or(placement.needs),
+            target.needs,
+        ));
+        options.extend(changed_in_placement(placement, target));
     }
     if options.is_empty() {
         return cause.to_owned();
@@ -48,7 +53,9 @@ fn previous_placement(state: &PersistedState, pod: SlotName) -> Option<&Placemen
     Some(former.placement())
 }
 
-fn changed<const N: usize>(options: [(&'static str, bool); N]) -> Vec<&'static str> {
+fn changed_names<const N: usize>(
+    options: [(&'static str, bool); N],
+) -> Vec<&'static str> {
     options
         .into_iter()
         .filter(|(_, differs)| *differs)
@@ -56,7 +63,7 @@ fn changed<const N: usize>(options: [(&'static str, bool); N]) -> Vec<&'static s
         .collect()
 }
 
-fn of_launch_config(old: &LaunchConfig, target: &Target) -> Vec<&'static str> {
+fn changed_in_launch_config(old: &LaunchConfig, target: &Target) -> Vec<&'static str> {
     // The pattern has no `..`, so that adding a field to `Tuning` fails to compile until its option
     // is listed here.
     let Tuning {
@@ -74,7 +81,7 @@ fn of_launch_config(old: &LaunchConfig, target: &Target) -> Vec<&'static str> {
         extra_flags,
     } = old.tuning.clone();
     let new = &target.tuning;
-    changed([
+    changed_names([
         (
             "etcd.heartbeat_interval",
             heartbeat_interval_ms != new.heartbeat_interval_ms,
@@ -114,8 +121,8 @@ fn of_launch_config(old: &LaunchConfig, target: &Target) -> Vec<&'static str> {
     ])
 }
 
-fn of_needs(old: Needs, new: Needs) -> Vec<&'static str> {
-    changed([
+fn changed_in_needs(old: Needs, new: Needs) -> Vec<&'static str> {
+    changed_names([
         ("node.cpus", old.cpus != new.cpus),
         ("node.mem", old.mem != new.mem),
         ("node.disk", old.volume != new.volume),
@@ -137,10 +144,10 @@ fn of_needs(old: Needs, new: Needs) -> Vec<&'static str> {
     ])
 }
 
-fn of_placement(old: &Placement, target: &Target) -> Vec<&'static str> {
+fn changed_in_placement(old: &Placement, target: &Target) -> Vec<&'static str> {
     let disk = old.disk.as_ref().map(|disk| &disk.source);
     let has_other_kind = disk.map(|disk| disk.kind) != target.disk.kind();
-    changed([
+    changed_names([
         ("node.disk_type", has_other_kind),
         (
             "node.disk_profiles",

@@ -12,12 +12,13 @@ use crate::reconcile::draft::Draft;
 
 /// Ends the update of a member that does not work with its new configuration.
 pub(super) fn fail(draft: &mut Draft<'_>, pod: SlotName, cause: &str) {
-    let why = changed_options::append_to(cause, &draft.state, &draft.model.target, pod);
+    let why =
+        changed_options::append_to_cause(cause, &draft.state, &draft.model.target, pod);
     let is_caused_by_target = has_target_launch_config(draft, pod);
     // If the old member still serves, cancelling its replacement reverts no configuration, so it is
     // done regardless of `service.update_rollback`.
     let rolls_back =
-        moving::keep_old_member(draft, pod.leaving()) || can_roll_back(draft, pod);
+        moving::cancel_move(draft, pod.leaving()) || can_roll_back(draft, pod);
     let input = match (is_caused_by_target, rolls_back) {
         (true, true) => UpdateInput::RollBack(why),
         (true, false) => UpdateInput::Halt(why),
@@ -29,7 +30,8 @@ pub(super) fn fail(draft: &mut Draft<'_>, pod: SlotName, cause: &str) {
 
 /// Fails the update of a pod whose old member has left, and whose new member has found no agent.
 pub(super) fn fail_placement(draft: &mut Draft<'_>, pod: SlotName, cause: &str) {
-    let why = changed_options::append_to(cause, &draft.state, &draft.model.target, pod);
+    let why =
+        changed_options::append_to_cause(cause, &draft.state, &draft.model.target, pod);
     let input = if can_roll_back(draft, pod) {
         UpdateInput::RollBack(why)
     } else {
@@ -40,7 +42,8 @@ pub(super) fn fail_placement(draft: &mut Draft<'_>, pod: SlotName, cause: &str) 
 
 /// Fails the update at a member that has not been changed, so no rollback is needed.
 pub(super) fn reject(draft: &mut Draft<'_>, pod: SlotName, cause: &str) {
-    let why = changed_options::append_to(cause, &draft.state, &draft.model.target, pod);
+    let why =
+        changed_options::append_to_cause(cause, &draft.state, &draft.model.target, pod);
     apply(
         draft,
         pod,
@@ -52,7 +55,8 @@ pub(super) fn reject(draft: &mut Draft<'_>, pod: SlotName, cause: &str) {
 /// continues once an agent can hold the new member.
 pub(super) fn reject_without_agent(draft: &mut Draft<'_>, pod: SlotName, details: &str) {
     let cause = format!("no agent can hold the new member: {details}");
-    let why = changed_options::append_to(&cause, &draft.state, &draft.model.target, pod);
+    let why =
+        changed_options::append_to_cause(&cause, &draft.state, &draft.model.target, pod);
     apply(draft, pod, UpdateInput::Reject(FailureCause::NoAgent, why));
 }
 

@@ -36,7 +36,7 @@ pub(crate) mod trial;
 
 use etcd_launch::SlotName;
 
-pub(crate) use self::plan::{UpdatePlan, why_stopped};
+pub(crate) use self::plan::{UpdatePlan, blocking_reason};
 use crate::members::launch_config;
 use crate::model::Model;
 use crate::model::assessment::Assessment;

@@ -11,7 +11,7 @@ use crate::changes::replacement::{self, ReplaceRefusal, stuck_learner};
 use crate::health::quorum;
 use crate::members::launch_config;
 use crate::model::state::{
-    NewPlace, ReplaceCause, ReplaceOptions, UpdateFailure, UpdateInput,
+    ReplaceCause, ReplaceLocation, ReplaceOptions, UpdateFailure, UpdateInput,
 };
 use crate::placement::placing;
 use crate::reconcile::draft::Draft;
@@ -26,14 +26,19 @@ const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(120);
 pub(super) fn validate(
     draft: &Draft<'_>,
     pod: SlotName,
-) -> Result<NewPlace, ReplaceRefusal> {
+) -> Result<ReplaceLocation, ReplaceRefusal> {
     let options = ReplaceOptions::default();
     replacement::validate(draft.model, pod, options, ReplaceCause::Update)
 }
 
 pub(super) fn begin(draft: &mut Draft<'_>, pod: SlotName, permit: TrialPermit) {
     apply(draft, pod, UpdateInput::Move(&permit, draft.now()));
-    replacement::request_now(draft, pod, ReplaceOptions::default(), ReplaceCause::Update);
+    replacement::request_during_pass(
+        draft,
+        pod,
+        ReplaceOptions::default(),
+        ReplaceCause::Update,
+    );
 }
 
 /// Cancels a replacement that an update has begun, if the target accepts the old member's reservation again.
@@ -43,14 +48,14 @@ pub(super) fn cancel_unneeded(draft: &mut Draft<'_>) {
         let needs = slot.placement().map(|placement| placement.needs);
         let has_right_size = needs.is_none_or(|needs| needs == draft.model.target.needs);
         if has_right_size && !is_misplaced(draft.model, slot) {
-            keep_old_member(draft, pod);
+            cancel_move(draft, pod);
         }
     }
 }
 
 /// Cancels the replacement that an update has requested for the member in slot `old`. Returns false
 /// if there is no such replacement, or if it is too late to cancel.
-pub(super) fn keep_old_member(draft: &mut Draft<'_>, old: SlotName) -> bool {
+pub(super) fn cancel_move(draft: &mut Draft<'_>, old: SlotName) -> bool {
     let Some(slot) = draft.state.slots().get(old) else {
         return false;
     };
@@ -76,7 +81,7 @@ pub(super) fn observe(draft: &mut Draft<'_>, pod: SlotName) {
 
 fn observe_old_member(draft: &mut Draft<'_>, pod: SlotName) {
     let slot = draft.slot(pod);
-    if let Some(why) = slot.replacement().given_up().cloned() {
+    if let Some(why) = slot.replacement().given_up_reason().cloned() {
         replacement::cancel(&mut draft.state, pod);
         apply(draft, pod, UpdateInput::Withdraw);
         // If the member was only moving to get more resources, the update does not fail. The member
@@ -93,7 +98,7 @@ fn observe_old_member(draft: &mut Draft<'_>, pod: SlotName) {
     let must_start_over = !replacement::has_begun(slot)
         && (trial::is_outstanding(draft, pod)
             || is_unreachable_only_for_scheduler(draft, pod));
-    if is_cancelled || (must_start_over && keep_old_member(draft, pod)) {
+    if is_cancelled || (must_start_over && cancel_move(draft, pod)) {
         apply(draft, pod, UpdateInput::Withdraw);
     } else {
         reset_timeout(draft, pod);
@@ -117,7 +122,7 @@ fn observe_successor(draft: &mut Draft<'_>, pod: SlotName) {
     // an agent.
     let is_searching =
         placing::wants_place(draft, pod) && !draft.state.slots().has(pod.leaving());
-    let updating = match slot.updating() {
+    let updating = match slot.update_attempt() {
         Some(updating) if slot.is_moved_by_update() && is_searching => updating,
         _ => return reset_timeout(draft, pod),
     };
@@ -176,7 +181,7 @@ pub(super) fn resume_if_agent_fits(draft: &mut Draft<'_>, pod: SlotName) {
         return;
     };
     let target = &draft.model.target;
-    let fits_elsewhere = destination == NewPlace::Elsewhere
+    let fits_elsewhere = destination == ReplaceLocation::Elsewhere
         && placing::could_move_with(draft, target, pod, false).is_ok();
     let fits_own_agent = quorum::voters(&draft.state).len() > 1
         && placing::could_stay_with(draft, target, pod).is_ok();
@@ -195,7 +200,7 @@ pub(super) fn is_unreachable_only_for_scheduler(
         .status(pod)
         .gap()
         .is_some_and(|gap| !gap.is_transient());
-    is_unseen && !draft.model.is_witnessed_down(pod)
+    is_unseen && !draft.model.is_confirmed_down(pod)
 }
 
 /// Restarts the timer for `service.update_timeout`, so that finding an agent and copying the
@@ -204,7 +209,7 @@ fn reset_timeout(draft: &mut Draft<'_>, pod: SlotName) {
     // Reset the timer only at coarse intervals, to limit writes to the state store.
     let reset_interval = Duration::from_millis(draft.model.target.update_timeout_ms) / 10;
     let reset_interval = reset_interval.min(PLACEMENT_TIMEOUT / 4);
-    let updating = draft.slot(pod).updating();
+    let updating = draft.slot(pod).update_attempt();
     if updating.is_some_and(|updating| draft.now().since(updating.since) > reset_interval)
     {
         apply(draft, pod, UpdateInput::ResetTimeout(draft.now()));

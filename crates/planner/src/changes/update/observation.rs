@@ -8,14 +8,14 @@ use etcd_launch::SlotName;
 use super::{apply, failure};
 use crate::health::{links, member_list, quorum};
 use crate::members::launch_config;
-use crate::model::member_status::{Gap, MemberStatus};
+use crate::model::member_status::{MemberStatus, ObservationGap};
 use crate::model::state::{Slot, UpdateInput};
 use crate::reconcile::draft::Draft;
 use crate::waiting::{Cause, WaitingReason};
 
 /// No update times out within this time after the scheduler subscribes to Mesos, because task
 /// reconciliation may still be running.
-const RECONCILIATION_TIME: Duration = Duration::from_secs(30);
+const RECONCILIATION_GRACE: Duration = Duration::from_secs(30);
 
 /// The update fails if an updated member has been responding for this long and its peers still
 /// cannot connect to it.
@@ -31,8 +31,8 @@ pub(super) fn observe(draft: &mut Draft<'_>, pod: SlotName) {
             draft.wake_at(settles_at);
         }
     }
-    if let Some(cause) =
-        launch_config::repeated_start_failure(draft, pod).or_else(|| timeout(draft, pod))
+    if let Some(cause) = launch_config::repeated_start_failure(draft, pod)
+        .or_else(|| timeout_cause(draft, pod))
     {
         failure::fail(draft, pod, &cause.to_string());
     }
@@ -48,7 +48,7 @@ fn finish_once_peers_connect(draft: &mut Draft<'_>, pod: SlotName) {
         && let Some(why) = links::unconfirmed_link_cause(draft.model, pod)
     {
         let is_overdue = quorum::has_answered_for(draft, pod, PEER_CONNECT_TIMEOUT);
-        match links::failed(draft.model).find(|link| link.to == pod) {
+        match links::failed_links(draft.model).find(|link| link.to == pod) {
             Some(link) if is_overdue => failure::fail(draft, pod, &link.to_string()),
             _ => draft.wait(pod, WaitingReason::WaitingForOthers { why }),
         }
@@ -70,11 +70,11 @@ fn may_affect_peers(slot: &Slot) -> bool {
 
 /// Returns the cause of the failure if the member is not healthy after `service.update_timeout`,
 /// and `None` otherwise.
-fn timeout(draft: &mut Draft<'_>, pod: SlotName) -> Option<Cause> {
+fn timeout_cause(draft: &mut Draft<'_>, pod: SlotName) -> Option<Cause> {
     let (model, now) = (draft.model, draft.now());
     let update_timeout = Duration::from_millis(model.target.update_timeout_ms);
-    let since = draft.slot(pod).updating()?.since;
-    let reconciled_at = model.session()?.since.plus(RECONCILIATION_TIME);
+    let since = draft.slot(pod).update_attempt()?.since;
+    let reconciled_at = model.session()?.since.plus(RECONCILIATION_GRACE);
     let deadline = model
         .measured_since(since)
         .plus(update_timeout)
@@ -89,7 +89,7 @@ fn timeout(draft: &mut Draft<'_>, pod: SlotName) -> Option<Cause> {
     let has_failed = match draft.status(pod) {
         MemberStatus::Serving
         | MemberStatus::Unobserved {
-            gap: Gap::NotProbedYet,
+            gap: ObservationGap::NotProbedYet,
             ..
         } => false,
         MemberStatus::Unobserved { .. } => {

@@ -31,7 +31,7 @@ impl Procedure for UpdatePlan {
     ) -> Option<bool> {
         let slot = state.slots().get(index)?;
         let is_updating =
-            slot.updating().is_some() && !launch_config::is_switching_tls(slot);
+            slot.update_attempt().is_some() && !launch_config::is_switching_tls(slot);
         Some(differs(model, slot) || is_updating)
     }
 
@@ -71,7 +71,7 @@ impl Procedure for UpdatePlan {
 
     fn operator_hold(&self, draft: &Draft<'_>, pod: SlotName) -> Option<WaitingReason> {
         let stays_on_agent = method(draft.model, draft.slot(pod)) != Some(Method::Move);
-        if let Some(reason) = why_stopped(draft) {
+        if let Some(reason) = blocking_reason(draft) {
             return Some(reason);
         }
         if let Some(reason) = canary::obstacle(draft.model, &draft.state) {
@@ -167,7 +167,7 @@ impl Procedure for UpdatePlan {
 
 /// Returns why no member may get a new launch configuration now: the update has failed, or
 /// authentication has to be disabled first.
-pub(crate) fn why_stopped(draft: &Draft<'_>) -> Option<WaitingReason> {
+pub(crate) fn blocking_reason(draft: &Draft<'_>) -> Option<WaitingReason> {
     if let Some((pod, why)) = launch_config::failed_update_pod(draft.model, &draft.state)
     {
         return Some(WaitingReason::UpdateStopped {

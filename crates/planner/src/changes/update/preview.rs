@@ -23,28 +23,28 @@ const MAX_STEPS_PER_MEMBER: usize = 8;
 
 struct DryRun<'a> {
     model: Model,
-    circumstances: &'a PreviewContext,
+    context: &'a PreviewContext,
     members: BTreeMap<SlotName, MemberChange>,
     added: Vec<SlotName>,
     prerequisites: Vec<Prerequisite>,
     misfits: Vec<Misfit>,
     /// How many pods needed a change when the dry run took its first step.
-    first_round: Option<usize>,
+    first_round_size: Option<usize>,
 }
 
 pub(crate) fn dry_run(model: &Model, context: &PreviewContext) -> Rollout {
     let mut run = DryRun::new(model, context);
-    run.complete(PlanName::Update, Prerequisite::CanaryApproval);
+    run.simulate_plan(PlanName::Update, Prerequisite::CanaryApproval);
     // Treat a cluster that is still forming as formed from here on, because TLS is only switched in
     // a formed cluster.
     if run.model.state.cluster_mut().apply(ClusterInput::Quorum) {
-        run.complete(PlanName::Update, Prerequisite::CanaryApproval);
+        run.simulate_plan(PlanName::Update, Prerequisite::CanaryApproval);
     }
     while run.model.target.begin_next_step() {
         run.prerequisites.push(Prerequisite::Backup);
-        run.complete(PlanName::Update, Prerequisite::CanaryApproval);
+        run.simulate_plan(PlanName::Update, Prerequisite::CanaryApproval);
     }
-    run.complete(PlanName::SwitchTls, Prerequisite::ClientApproval);
+    run.simulate_plan(PlanName::SwitchTls, Prerequisite::ClientApproval);
     run.finish(model)
 }
 
@@ -87,18 +87,18 @@ impl<'a> DryRun<'a> {
         let (state, target) = (&original.state, &original.target);
         let mut run = DryRun {
             model: original.clone(),
-            circumstances: preview_context,
+            context: preview_context,
             members: BTreeMap::new(),
             added: Vec::new(),
             prerequisites: Vec::new(),
             misfits: fit::misfits(original, &preview_context.totals),
-            first_round: None,
+            first_round_size: None,
         };
         *run.model.state.slots_mut() = Default::default();
         let mut joining = Vec::new();
         for pod in (0..target.members).map(SlotName::of) {
             match staying_slot(original, pod).filter(|slot| slot.launch().is_some()) {
-                Some(slot) if slot.votes() => run.keep_voter(slot),
+                Some(slot) if slot.votes() => run.copy_voter(slot),
                 Some(slot) if !has_suitable_placement(original, slot) => {
                     run.record_change(pod, Method::Move);
                     joining.push((pod, None));
@@ -134,7 +134,7 @@ impl<'a> DryRun<'a> {
 
     /// Copies a voter's slot into the dry run, with only the fields that the plans read. A
     /// replacement in progress is left out.
-    fn keep_voter(&mut self, slot: &Slot) {
+    fn copy_voter(&mut self, slot: &Slot) {
         self.model
             .state
             .slots_mut()
@@ -177,12 +177,12 @@ impl<'a> DryRun<'a> {
     fn launch_config_of_new_member(&self, pod: SlotName) -> LaunchConfig {
         let state = &self.model.state;
         let config = launch_config::launch_config_of_new_members(&self.model, state);
-        launch_config::not_older_than_others(state, pod, config)
+        launch_config::with_compatible_etcd_version(state, pod, config)
     }
 
     /// Simulates the plan's steps until none is left. If the plan waits for an operator's approval,
     /// grants it and records `approval` as a prerequisite.
-    fn complete(&mut self, plan: PlanName, approval: Prerequisite) {
+    fn simulate_plan(&mut self, plan: PlanName, approval: Prerequisite) {
         let procedure = changes::of(plan);
         for _ in 0..MAX_STEPS_PER_MEMBER * usize::from(self.model.target.members) {
             if procedure
@@ -195,12 +195,14 @@ impl<'a> DryRun<'a> {
             let (model, state) = (&self.model, &self.model.state);
             let mut due: Vec<&Slot> = state.slots().values().collect();
             due.retain(|slot| procedure.is_due(model, state, slot));
-            let Some(next) = due.iter().min_by_key(|slot| self.rank(slot.pod().slot()))
+            let Some(next) = due
+                .iter()
+                .min_by_key(|slot| self.restart_position(slot.pod().slot()))
             else {
                 return;
             };
             let mut slot = Slot::clone(next);
-            self.first_round.get_or_insert(due.len());
+            self.first_round_size.get_or_insert(due.len());
 
             let method = self.choose_method(&slot);
             let (model, state) = (&self.model, &self.model.state);
@@ -214,7 +216,7 @@ impl<'a> DryRun<'a> {
             if state.cluster().is_formed() {
                 // Drop the simulated reservation, so that it is not compared with the target again.
                 // After this step it would match the target.
-                slot.vacate();
+                slot.take_volume();
             }
             self.record_change(slot.pod().slot(), method);
             self.model.state.slots_mut().insert(slot.pod(), slot);
@@ -222,8 +224,8 @@ impl<'a> DryRun<'a> {
     }
 
     /// Returns the pod's position in the restart order. Pods without a member come last.
-    fn rank(&self, pod: SlotName) -> usize {
-        let order = &self.circumstances.restart_order;
+    fn restart_position(&self, pod: SlotName) -> usize {
+        let order = &self.context.restart_order;
         let position = order.iter().position(|other| *other == pod);
         position.unwrap_or(order.len())
     }
@@ -235,9 +237,9 @@ impl<'a> DryRun<'a> {
         let (Method::Grow, Some(placement)) = (method, slot.placement()) else {
             return method;
         };
-        let totals = &self.circumstances.totals;
+        let totals = &self.context.totals;
         let Some(misfit) =
-            fit::on_own_agent(&self.model, totals, slot.pod().slot(), placement)
+            fit::own_agent_misfit(&self.model, totals, slot.pod().slot(), placement)
         else {
             return method;
         };
@@ -278,23 +280,25 @@ impl<'a> DryRun<'a> {
             .sort_by_key(|prerequisite| *prerequisite as u8);
         self.prerequisites.dedup();
         let mut members: Vec<MemberChange> = self.members.values().copied().collect();
-        members.sort_by_key(|member| self.rank(member.pod));
+        members.sort_by_key(|member| self.restart_position(member.pod));
         let mut removed = decommission::surplus(state, target);
         removed.retain(|pod| state.slots()[*pod].votes());
         let mut removed: Vec<SlotName> =
             removed.iter().map(|pod| pod.current()).collect();
         removed.sort_by(|one, other| other.cmp(one));
         removed.dedup();
-        let undecided = undecided_pods(original, self.circumstances);
+        let undecided = undecided_pods(original, self.context);
 
         let changes_membership =
             !self.added.is_empty() || !removed.is_empty() || !undecided.is_empty();
-        let has_step_in_progress =
-            state.slots().values().any(|slot| slot.updating().is_some());
+        let has_step_in_progress = state
+            .slots()
+            .values()
+            .any(|slot| slot.update_attempt().is_some());
         let depends_on_offers = self.prerequisites.contains(&Prerequisite::Resources);
         // If only some members need the change, the previous update is still in progress and may be
         // transferring leadership, which would change the order.
-        let begins_with_all = self.first_round == Some(usize::from(target.members));
+        let begins_with_all = self.first_round_size == Some(usize::from(target.members));
         let is_order_known = begins_with_all
             && !(changes_membership || has_step_in_progress || depends_on_offers);
 

@@ -13,7 +13,7 @@ use crate::health::{alarms, assess, member_list, member_status, quorum};
 use crate::members::launch_config;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::member_status::Gap;
+use crate::model::member_status::ObservationGap;
 use crate::model::overrides::PlanName;
 use crate::model::state::{PersistedState, Slot, StopCause, UpdateInput, UpdateRestart};
 use crate::model::target::LaunchConfig;
@@ -24,21 +24,21 @@ use crate::reconcile::draft::Draft;
 use crate::waiting::{Cause, WaitingReason};
 
 /// A pod that has to be restarted.
-pub(crate) struct Due {
+pub(crate) struct PendingRestart {
     pub(crate) pod: SlotName,
     pub(crate) plan: PlanName,
     pub(crate) procedure: &'static dyn Procedure,
 }
 
 /// Takes the next step of the pending rolling restarts, which affects at most one pod.
-pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
+pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<PendingRestart>) {
     let mut pods = draft.slot_names().into_iter();
     if let Some(stopping_pod) = pods.find(|pod| is_stopping(draft.slot(*pod))) {
-        wait_for(draft, &due, stopping_pod);
+        queue_behind(draft, &due, stopping_pod);
         stopping::stop(draft, stopping_pod, StopCause::Roll);
         return;
     }
-    due.retain(|due| match held_back(draft, due) {
+    due.retain(|due| match operator_hold(draft, due) {
         Some(reason) => {
             draft.wait(due.pod, reason);
             false
@@ -53,23 +53,23 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
         // Wait for the first probe of every member, because the restart order depends on each
         // member's health and on which member leads.
         for due in &due {
-            let why = Cause::NotAsked(unprobed);
+            let why = Cause::NotProbedYet(unprobed);
             draft.poll(due.pod, WaitingReason::WaitingForOthers { why });
         }
         return;
     }
     let Some(next) = due
         .iter()
-        .min_by_key(|due| order(draft.model, &draft.state, due.pod))
+        .min_by_key(|due| restart_sort_key(draft.model, &draft.state, due.pod))
     else {
         return;
     };
     let (pod_to_restart, plan, procedure) = (next.pod, next.plan, next.procedure);
-    wait_for(draft, &due, pod_to_restart);
+    queue_behind(draft, &due, pod_to_restart);
     if draft
         .status(pod_to_restart)
         .gap()
-        .is_some_and(Gap::is_transient)
+        .is_some_and(ObservationGap::is_transient)
     {
         // Wait until the member's health is clear. Unhealthy members restart first and without
         // waiting for the others, which must not happen to a healthy member because of one missed
@@ -139,7 +139,7 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
 
 fn awaits_first_probe(draft: &Draft<'_>, pod: SlotName) -> bool {
     member_status::awaits_first_probe(draft.model, pod)
-        || draft.status(pod).gap() == Some(Gap::NotProbedYet)
+        || draft.status(pod).gap() == Some(ObservationGap::NotProbedYet)
 }
 
 /// Asks the member to stop. Once the stop is permitted, or if the member does not run, persists
@@ -161,7 +161,7 @@ fn restart(
         return;
     }
     let restart = UpdateRestart {
-        at: draft.now(),
+        started_at: draft.now(),
         launch_config: *launch_config,
         previous_needs: amounts::begin(draft, index),
     };
@@ -180,18 +180,21 @@ pub(crate) fn is_stopping(slot: &Slot) -> bool {
 
 /// The pod that is being restarted, or is restarted next. Paused pods and failed updates do
 /// not count.
-pub(crate) fn current_or_next_pod(draft: &Draft<'_>, due: &[Due]) -> Option<SlotName> {
+pub(crate) fn current_or_next_pod(
+    draft: &Draft<'_>,
+    due: &[PendingRestart],
+) -> Option<SlotName> {
     let current_pod = draft.slot_names().into_iter().find(|index| {
         let slot = draft.slot(*index);
-        slot.updating().is_some() || is_stopping(slot)
+        slot.update_attempt().is_some() || is_stopping(slot)
     });
     current_pod.or_else(|| {
-        let next = due.iter().find(|due| held_back(draft, due).is_none());
+        let next = due.iter().find(|due| operator_hold(draft, due).is_none());
         next.map(|due| due.pod)
     })
 }
 
-fn wait_for(draft: &mut Draft<'_>, due: &[Due], busy: SlotName) {
+fn queue_behind(draft: &mut Draft<'_>, due: &[PendingRestart], busy: SlotName) {
     for due in due.iter().filter(|due| due.pod != busy) {
         draft.wait(due.pod, WaitingReason::OneAtATime { busy });
     }
@@ -199,7 +202,7 @@ fn wait_for(draft: &mut Draft<'_>, due: &[Due], busy: SlotName) {
 
 /// Why an operator has to act before this pod is restarted: a pause, a failed update or a
 /// missing approval.
-fn held_back(draft: &Draft<'_>, due: &Due) -> Option<WaitingReason> {
+fn operator_hold(draft: &Draft<'_>, due: &PendingRestart) -> Option<WaitingReason> {
     let overrides = draft.state.overrides();
     if let Some(found) = overrides.interruption_over(due.plan, due.pod.current()) {
         return Some(found.into());
@@ -215,7 +218,7 @@ fn held_back(draft: &Draft<'_>, due: &Due) -> Option<WaitingReason> {
 /// others may need them for a quorum. Then come unhealthy members, whose restart costs no
 /// availability, then a member that is already drained from load balancers, then followers, and
 /// last the leader.
-fn order(
+fn restart_sort_key(
     model: &Assessment<'_>,
     state: &PersistedState,
     index: SlotName,
@@ -223,7 +226,7 @@ fn order(
     let is_healthy = model.status(index).is_serving();
     let has_etcd = !stopping::runs_no_etcd(model, state, index);
     let leads = quorum::leads(model, state, index);
-    let is_backend = draining::returns_at(model, index).is_none();
+    let is_backend = draining::back_in_load_balancers_at(model, index).is_none();
     (has_etcd, is_healthy, is_backend, leads, index)
 }
 
@@ -231,7 +234,7 @@ fn order(
 pub fn restart_order(model: &Model) -> Vec<SlotName> {
     let model = &assess(model);
     let mut pods: Vec<SlotName> = model.state.slots().names().collect();
-    pods.sort_by_cached_key(|pod| order(model, &model.state, *pod));
+    pods.sort_by_cached_key(|pod| restart_sort_key(model, &model.state, *pod));
     pods
 }
 
@@ -248,7 +251,8 @@ fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
     let next_keeps_failing =
         || launch_config::repeated_start_failure(draft, next).is_some();
     let updating = slots.find(|(index, slot)| {
-        let is_updating = *index != next && slot.votes() && slot.updating().is_some();
+        let is_updating =
+            *index != next && slot.votes() && slot.update_attempt().is_some();
         let needs_others = slot.is_to_be_replaced() || lacks_only_a_leader(draft, *index);
         is_updating && !(needs_others && next_keeps_failing())
     });
@@ -256,7 +260,7 @@ fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
         return Some(Cause::NewOptionsUnproved { busy });
     }
 
-    if let Some(why) = outgrown_quota(draft, next) {
+    if let Some(why) = quota_obstacle(draft, next) {
         return Some(why);
     }
     // An unhealthy member need not wait: restarting it costs no availability, and no member can
@@ -287,7 +291,7 @@ fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
 /// leader.
 fn lacks_only_a_leader(draft: &Draft<'_>, index: SlotName) -> bool {
     let slot = draft.slot(index);
-    let launch = slot.launch().zip(slot.updating());
+    let launch = slot.launch().zip(slot.update_attempt());
     launch.is_some_and(|(launch, updating)| launch.generation > updating.generation)
         && draft.model.responds(index)
         && quorum::leader(draft.model).is_none()
@@ -296,7 +300,7 @@ fn lacks_only_a_leader(draft: &Draft<'_>, index: SlotName) -> bool {
 /// Returns why the member must not restart if the target lowers the quota to the database's size or
 /// below, since etcd would then reject all writes. If the member's size is unknown, the largest
 /// size among the voters is used, as all have about the same.
-fn outgrown_quota(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
+fn quota_obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
     let target_quota = draft.model.target.tuning.quota_backend_bytes;
     let current_quota = alarms::quota(draft.slot(next))?;
     let size = |pod| Some(draft.model.readings(pod)?.db_size_bytes());

@@ -11,11 +11,11 @@ use etcd_config::hide_url_passwords;
 use etcd_launch::{SlotName, TrialAnswer, TrialVerdict};
 
 use super::UpdatePlan;
-use super::rolling::Due;
+use super::rolling::PendingRestart;
 use crate::health::assess;
 use crate::model::Model;
 use crate::model::effect::Effect;
-use crate::model::finding::Standing;
+use crate::model::finding::Liveness;
 use crate::model::observed::{TaskState, Trial};
 use crate::model::overrides::PlanName;
 use crate::model::plan_command::{PlanCommand, PlanVerb};
@@ -131,7 +131,7 @@ pub(crate) fn run_trial(
 pub(super) fn try_certificates_of_others(
     draft: &mut Draft<'_>,
     next: SlotName,
-    due: &[Due],
+    due: &[PendingRestart],
 ) -> Option<(SlotName, Tried)> {
     let target = &draft.model.target;
     let files = target
@@ -177,10 +177,10 @@ fn is_possible(draft: &Draft<'_>, pod: SlotName, plan: PlanName) -> bool {
     if state == Some(TaskState::Running) {
         return true;
     }
-    let may_serve = match draft.model.finding(pod).standing {
-        Standing::Up(_) => true,
-        Standing::Unconfirmed(_) => state.is_none_or(TaskState::is_out_of_reach),
-        Standing::Down(_) => false,
+    let may_serve = match draft.model.finding(pod).liveness {
+        Liveness::Up(_) => true,
+        Liveness::Unconfirmed(_) => state.is_none_or(TaskState::is_out_of_reach),
+        Liveness::Down(_) => false,
     };
     may_serve && plan == PlanName::Update
 }
@@ -208,7 +208,7 @@ fn allows_change(model: &Model, trial: &Trial, now: Timestamp) -> bool {
 }
 
 fn is_waived(model: &Model) -> bool {
-    model.inventory.waived_trials.as_ref() == Some(&model.target_id)
+    model.inventory.trial_waived_for.as_ref() == Some(&model.target_id)
 }
 
 /// Whether this command lets the update go on although an executor cannot get the new etcd for its trial. The end of a
@@ -246,7 +246,7 @@ pub(super) fn forget_refusals(model: &mut Model) {
 
 /// Holds for all members, until the target changes or the scheduler restarts.
 pub(super) fn waive(model: &mut Model) {
-    model.inventory.waived_trials = Some(model.target_id.clone());
+    model.inventory.trial_waived_for = Some(model.target_id.clone());
 }
 
 struct Request {

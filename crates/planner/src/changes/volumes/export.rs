@@ -28,7 +28,8 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
     if draft.state.export().is_some() {
         return monitor_upload(draft);
     }
-    if let Some((volume, copy)) = next_of_restore(draft).or_else(|| next_requested(draft))
+    if let Some((volume, copy)) =
+        next_replaced_copy(draft).or_else(|| next_requested_copy(draft))
     {
         let upload = Upload {
             secret: draft.names.next(),
@@ -61,8 +62,8 @@ fn job_id(upload: &Upload) -> String {
 
 /// Returns the state of an upload as its executor last reported it.
 pub(crate) fn progress<'m>(model: &'m Model, export: Export<'_>) -> Option<&'m JobState> {
-    let job = match model.state.slot_with(export.volume.id()) {
-        Some(pod) => jobs::report(model, pod)?.export.as_ref()?,
+    let job = match model.state.slot_with_reservation(export.volume.id()) {
+        Some(pod) => jobs::latest_report(model, pod)?.export.as_ref()?,
         None => model
             .inventory
             .readers
@@ -79,7 +80,7 @@ pub(crate) fn record_result(
     secret: &str,
     result: Result<VolumeBackup, String>,
 ) {
-    let Some(export) = model.state.export_with(secret) else {
+    let Some(export) = model.state.export_with_secret(secret) else {
         return;
     };
     let has_newer_data = *export.volume.owner() == Owner::Slot
@@ -106,20 +107,21 @@ fn monitor_upload(draft: &mut Draft<'_>) {
     {
         return draft.state.cancel_upload();
     }
-    if let Some(why) = failure(draft, export) {
+    if let Some(why) = upload_failure(draft, export) {
         let (secret, now) = (export.upload.secret.clone(), draft.now());
         draft.state.end_upload(&secret, Err(&why), now);
     }
 }
 
 /// Returns why the upload has failed on the executor's side, or `None` if it may still succeed.
-fn failure(draft: &Draft<'_>, export: Export<'_>) -> Option<String> {
+fn upload_failure(draft: &Draft<'_>, export: Export<'_>) -> Option<String> {
     let error = match progress(draft.model, export) {
         Some(JobState::Failed(why) | JobState::NoCapacity(why)) => Some(why.clone()),
         _ => None,
     };
     if let Some(pod) = running_pod(draft, export.volume) {
-        let is_silent = jobs::silence(draft, pod, export.upload.since) >= REPORT_TIMEOUT;
+        let is_silent =
+            jobs::silence_duration(draft, pod, export.upload.since) >= REPORT_TIMEOUT;
         return match error {
             Some(why) => Some(format!("{pod}: {why}")),
             None => is_silent.then(|| format!("the executor of {pod} does not answer")),
@@ -143,13 +145,13 @@ fn failure(draft: &Draft<'_>, export: Export<'_>) -> Option<String> {
 
 /// The slot whose executor can read this volume now.
 fn running_pod(draft: &Draft<'_>, volume: &Volume) -> Option<SlotName> {
-    let pod = draft.state.slot_with(volume.id())?;
+    let pod = draft.state.slot_with_reservation(volume.id())?;
     let launch = draft.slot(pod).running()?;
     (!launch.paused && draft.is_reachable(pod)).then_some(pod)
 }
 
 /// Returns the next copy to upload from a retained volume that an operator has asked to save.
-fn next_requested(draft: &Draft<'_>) -> Option<(ReservationId, KeptData)> {
+fn next_requested_copy(draft: &Draft<'_>) -> Option<(ReservationId, KeptData)> {
     draft.state.left_volumes().iter().find_map(|volume| {
         let Listing::Listed(failures) = &volume.contents().listing else {
             return None;
@@ -171,8 +173,8 @@ fn next_requested(draft: &Draft<'_>) -> Option<(ReservationId, KeptData)> {
 
 /// Returns the next copy to upload among those that restores have set aside, starting with the most
 /// recently replaced cluster.
-fn next_of_restore(draft: &mut Draft<'_>) -> Option<(ReservationId, KeptData)> {
-    if draft.state.replaced().is_empty() || !may_save_replaced(draft) {
+fn next_replaced_copy(draft: &mut Draft<'_>) -> Option<(ReservationId, KeptData)> {
+    if draft.state.replaced_clusters().is_empty() || !may_save_replaced(draft) {
         return None;
     }
     reopen_copies_without_successor(draft);
@@ -180,7 +182,7 @@ fn next_of_restore(draft: &mut Draft<'_>) -> Option<(ReservationId, KeptData)> {
     unsaved
         .iter()
         .rev()
-        .find_map(|replaced| next_of_cluster(draft, replaced))
+        .find_map(|replaced| next_copy_of_cluster(draft, replaced))
 }
 
 /// Whether the data that a restore has replaced may be uploaded now. An upload would slow the start
@@ -221,7 +223,7 @@ fn reopen_copies_without_successor(draft: &mut Draft<'_>) {
     }
 }
 
-fn next_of_cluster(
+fn next_copy_of_cluster(
     draft: &mut Draft<'_>,
     replaced: &ReplacedCluster,
 ) -> Option<(ReservationId, KeptData)> {
@@ -241,7 +243,7 @@ fn next_of_cluster(
         return None;
     }
 
-    let mut sources = copies.sources();
+    let mut sources = copies.safety_backup_sources();
     // The first safety backup must come from a complete copy, because operators will assume that it
     // has all acknowledged writes.
     sources.retain(|(volume, copy)| {
@@ -282,8 +284,8 @@ fn next_of_cluster(
 /// because it may report a copy that was unknown, and only then are the other executors asked.
 fn may_get_more_reports(draft: &Draft<'_>) -> bool {
     let slots = draft.state.slots().values();
-    let steady =
-        slots.filter(|slot| slot.failures().in_a_row == 0 && slot.updating().is_none());
+    let steady = slots
+        .filter(|slot| slot.failures().in_a_row == 0 && slot.update_attempt().is_none());
     let joined =
         steady.filter_map(|slot| slot.running().filter(|launch| !launch.follows_stop));
     let since = [

@@ -30,10 +30,13 @@ use crate::reconcile::draft::Draft;
 const STOP_GRACE: Duration = Duration::from_secs(1);
 
 /// The volumes that need a reader now.
-fn wanted(model: &Model) -> Vec<(SlotName, &Volume)> {
+fn volumes_needing_reader(model: &Model) -> Vec<(SlotName, &Volume)> {
     let all_need_reader = idle::need_readers(model);
     let needs_reader = |(_, volume): &(SlotName, &Volume)| {
-        let is_compared = model.state.compared_slot_with(volume.id()).is_some();
+        let is_compared = model
+            .state
+            .compared_slot_with_reservation(volume.id())
+            .is_some();
         // Keep a reader on the volume until the adoption has chosen its data, because the reader
         // also reports the WAL position and the free space that a reseed or restore needs.
         is_compared
@@ -45,8 +48,8 @@ fn wanted(model: &Model) -> Vec<(SlotName, &Volume)> {
 
 /// Returns the volumes that need a reader and have no reader task, except those in backoff after a
 /// failure.
-fn due(model: &Model) -> Vec<(SlotName, &Volume)> {
-    let mut volumes = wanted(model);
+fn volumes_awaiting_launch(model: &Model) -> Vec<(SlotName, &Volume)> {
+    let mut volumes = volumes_needing_reader(model);
     volumes.retain(|(_, volume)| {
         let reader = model.inventory.readers.get(volume.id());
         reader.is_none_or(|reader| {
@@ -58,14 +61,14 @@ fn due(model: &Model) -> Vec<(SlotName, &Volume)> {
 
 /// Whether a reader task is waiting for Mesos to offer its volume.
 pub(crate) fn wants_offers(draft: &Draft<'_>) -> bool {
-    !due(draft.model).is_empty()
+    !volumes_awaiting_launch(draft.model).is_empty()
 }
 
 /// Launches the readers whose volumes are offered, and periodically resends the job request to each
 /// running reader.
 pub(crate) fn advance(draft: &mut Draft<'_>) {
     let model = draft.model;
-    for (pod, volume) in due(model) {
+    for (pod, volume) in volumes_awaiting_launch(model) {
         let placement = volume.placement();
         let is_idle = |(_, idle): (SlotName, &Volume)| idle.placement() == placement;
         // Skip the volume if this planner pass has just given it to a member, or an offer is
@@ -90,7 +93,9 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
         let Some(task) = reader.task.as_ref().filter(|task| task.is_running) else {
             continue;
         };
-        let next = task.asked_at.map(|at| at.plus(jobs::JOB_REQUEST_INTERVAL));
+        let next = task
+            .last_request_at
+            .map(|at| at.plus(jobs::JOB_REQUEST_INTERVAL));
         if let Some(next) = next.filter(|next| *next > draft.now()) {
             draft.wake_at(next);
             continue;
@@ -185,8 +190,8 @@ pub(crate) fn record_issued(model: &mut Model, effect: &Effect) {
             executor_id: order.executor_id.clone(),
             agent_id: order.placement.agent_id.clone(),
             is_running: false,
-            heard_at: now,
-            asked_at: None,
+            last_report_at: now,
+            last_request_at: None,
         });
     } else if let Effect::AskVolume {
         executor_id,
@@ -198,11 +203,11 @@ pub(crate) fn record_issued(model: &mut Model, effect: &Effect) {
             if let Some(task) = &mut reader.task
                 && task.executor_id == *executor_id
             {
-                task.asked_at = Some(now);
+                task.last_request_at = Some(now);
                 if request.export.is_some() {
                     // The export sets the volume's data aside and modifies it, so no member may
                     // start from that data again.
-                    reader.in_place = None;
+                    reader.live_data_member = None;
                 }
                 break;
             }
@@ -212,10 +217,11 @@ pub(crate) fn record_issued(model: &mut Model, effect: &Effect) {
 
 /// Records a task status if it belongs to a reader task, and returns whether it does.
 pub(crate) fn record_status(model: &mut Model, status: &TaskStatus) -> bool {
-    let Some(volume) = find(model, |task| task.task_id == status.task_id) else {
+    let Some(volume) = volume_of_reader(model, |task| task.task_id == status.task_id)
+    else {
         return false;
     };
-    let slot = model.state.compared_slot_with(&volume);
+    let slot = model.state.compared_slot_with_reservation(&volume);
     let report = status.report.as_ref();
     match (status.verdict, report.map(|report| &report.phase)) {
         (TaskVerdict::Alive(TaskState::Running), Some(phase)) => {
@@ -223,9 +229,9 @@ pub(crate) fn record_status(model: &mut Model, status: &TaskStatus) -> bool {
                 && let Some(task) = reader.task.as_mut().filter(|task| !task.is_running)
             {
                 task.is_running = true;
-                let in_place = member_in_place(phase);
-                reader.has_listed &= reader.in_place == in_place;
-                reader.in_place = in_place;
+                let in_place = member_in_guard_file(phase);
+                reader.has_listed &= reader.live_data_member == in_place;
+                reader.live_data_member = in_place;
                 reader.last_pod = match phase {
                     Phase::Holds { last_pod, .. } => *last_pod,
                     _ => None,
@@ -235,8 +241,10 @@ pub(crate) fn record_status(model: &mut Model, status: &TaskStatus) -> bool {
         (TaskVerdict::Alive(state), _) if !state.is_out_of_reach() => {}
         (TaskVerdict::Alive(_) | TaskVerdict::Over(_), phase) => {
             if let (Some(slot), Some(Phase::Refused(refusal))) = (slot, phase)
-                && let Some(fault) =
-                    VolumeFault::of(refusal, report.and_then(|report| report.fault))
+                && let Some(fault) = VolumeFault::from_refusal(
+                    refusal,
+                    report.and_then(|report| report.fault),
+                )
             {
                 model.state.set_volume_fault(slot, Some(fault));
             }
@@ -249,7 +257,10 @@ pub(crate) fn record_status(model: &mut Model, status: &TaskStatus) -> bool {
 }
 
 /// Returns the volume whose reader task matches `is_task`.
-fn find(model: &Model, is_task: impl Fn(&ReaderTask) -> bool) -> Option<ReservationId> {
+fn volume_of_reader(
+    model: &Model,
+    is_task: impl Fn(&ReaderTask) -> bool,
+) -> Option<ReservationId> {
     let mut readers = model.inventory.readers.iter();
     let (volume, _) =
         readers.find(|(_, reader)| reader.task.as_ref().is_some_and(&is_task))?;
@@ -263,10 +274,10 @@ pub(crate) fn slot_of(
     pod: SlotName,
     generation: PodGeneration,
 ) -> Option<SlotName> {
-    let volume = find(model, |task| {
+    let volume = volume_of_reader(model, |task| {
         (task.pod, task.generation) == (pod, generation)
     })?;
-    model.state.compared_slot_with(&volume)
+    model.state.compared_slot_with_reservation(&volume)
 }
 
 fn forget_task(
@@ -277,11 +288,11 @@ fn forget_task(
     let reader = model.inventory.readers.get_mut(volume)?;
     let task = reader.task.take()?;
     if let Some(why) = failure {
-        reader.failures.note(why, model.clock);
+        reader.failures.record(why, model.clock);
     }
     if let Some(slot) = model
         .state
-        .slot_with(volume)
+        .slot_with_reservation(volume)
         .filter(|slot| !model.runs(*slot))
     {
         model.update_seen(slot, |seen| seen.disk_space_report = None);
@@ -300,7 +311,7 @@ fn stop(model: &mut Model, volume: &ReservationId, failure: Option<&str>) {
 
 /// Stops the reader on a slot's volume and forgets its results, so that the volume is read again at
 /// once. This implements `pod restart` for a slot that an adoption keeps from starting.
-pub(crate) fn read_again(model: &mut Model, slot: SlotName) {
+pub(crate) fn reset_reader(model: &mut Model, slot: SlotName) {
     if let Some(volume) = model.state.reservation_of(slot).cloned() {
         stop(model, &volume, None);
         model.inventory.readers.remove(&volume);
@@ -309,7 +320,7 @@ pub(crate) fn read_again(model: &mut Model, slot: SlotName) {
 
 /// Returns the member and cluster that a reader's executor has found in the guard file of its
 /// volume.
-fn member_in_place(phase: &Phase) -> Option<(MemberId, Holds)> {
+fn member_in_guard_file(phase: &Phase) -> Option<(MemberId, Holds)> {
     match *phase {
         Phase::Holds {
             cluster_id,
@@ -331,15 +342,15 @@ fn member_in_place(phase: &Phase) -> Option<(MemberId, Holds)> {
 
 /// Records a reader's report of the data on its volume.
 pub(crate) fn record_report(model: &mut Model, report: VolumeReport) {
-    let sender = find(model, |task| {
+    let sender = volume_of_reader(model, |task| {
         task.is_running && (task.pod, task.generation) == (report.pod, report.generation)
     });
     let (Some(volume), Some(mut kept)) = (sender, report.kept) else {
         return;
     };
     kept.retain(|copy| copy.lacks_wal || copy.log_end != LogPosition::default());
-    let in_place = model.inventory.readers[&volume].in_place;
-    let slot = model.state.compared_slot_with(&volume);
+    let in_place = model.inventory.readers[&volume].live_data_member;
+    let slot = model.state.compared_slot_with_reservation(&volume);
     if let Some(slot) = slot {
         let is_missing = in_place.is_none() && kept.is_empty();
         model
@@ -372,9 +383,9 @@ pub(crate) fn record_report(model: &mut Model, report: VolumeReport) {
     if let Some(reader) = model.inventory.readers.get_mut(&volume) {
         (reader.has_listed, reader.export, reader.failures) =
             (true, report.export, Failures::default());
-        reader.omits_in_place = slot.is_some();
+        reader.omits_live_data = slot.is_some();
         if let Some(task) = &mut reader.task {
-            task.heard_at = model.clock;
+            task.last_report_at = model.clock;
         }
     }
 }
@@ -382,31 +393,36 @@ pub(crate) fn record_report(model: &mut Model, report: VolumeReport) {
 /// Stops the readers that are no longer needed or do not respond, and forgets the listings of
 /// volumes that a member may have changed since they were read.
 pub(crate) fn record_pass(model: &mut Model) {
-    if model.inventory.readers.is_empty() && wanted(model).is_empty() {
+    if model.inventory.readers.is_empty() && volumes_needing_reader(model).is_empty() {
         return;
     }
     for (volume, reader) in &mut model.inventory.readers {
-        if reader.omits_in_place && model.state.compared_slot_with(volume).is_none() {
+        if reader.omits_live_data
+            && model.state.compared_slot_with_reservation(volume).is_none()
+        {
             (
                 reader.has_listed,
-                reader.omits_in_place,
-                reader.wanted_since,
+                reader.omits_live_data,
+                reader.needed_since,
             ) = (false, false, model.clock);
         }
     }
     let id_of = |(_, volume): (SlotName, &Volume)| volume.id().clone();
     let idle: BTreeSet<ReservationId> = idle::volumes(&model.state).map(id_of).collect();
-    let wanted: BTreeSet<ReservationId> = wanted(model).into_iter().map(id_of).collect();
+    let wanted: BTreeSet<ReservationId> = volumes_needing_reader(model)
+        .into_iter()
+        .map(id_of)
+        .collect();
 
     let (now, readers) = (model.clock, &mut model.inventory.readers);
     for volume in &wanted {
         readers.entry(volume.clone()).or_insert_with(|| Reader {
-            wanted_since: now,
+            needed_since: now,
             ..Reader::default()
         });
     }
     let tasks = readers.iter().filter_map(|(volume, reader)| {
-        Some((volume.clone(), reader.task.as_ref()?.heard_at))
+        Some((volume.clone(), reader.task.as_ref()?.last_report_at))
     });
     for (volume, heard_at) in tasks.collect::<Vec<_>>() {
         if now.since(heard_at) >= VOLUME_READ_TIMEOUT {

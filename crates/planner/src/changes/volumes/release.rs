@@ -11,7 +11,7 @@
 use etcd_conditions::{Action, Pod};
 use etcd_launch::SlotName;
 
-use super::save::{self, VolumeState, is_agent_listed, may_have_only_copy, state};
+use super::save::{self, SaveState, is_agent_listed, may_have_only_copy, state};
 use crate::model::Model;
 use crate::model::backup_proof::BackupCheck;
 use crate::model::offer::{Hostname, ReservationId};
@@ -36,7 +36,7 @@ pub enum ReleaseError {
 
 /// What a release without `--discard-unsaved` does with one volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Outcome {
+enum ReleaseOutcome {
     /// Saving the volume has succeeded or is in progress, and the volume is deleted once its
     /// backups exist.
     DeleteWithBackup,
@@ -44,20 +44,20 @@ enum Outcome {
     DeleteWithQuorum,
     SaveThenDelete,
     /// The volume is kept: it has to be saved first, and Mesos does not list its agent.
-    Stay,
+    Keep,
 }
 
 /// Decides what a release does with a volume. `is_pod_named` is whether the command names its pod.
-fn outcome(model: &Model, former: &Volume, is_pod_named: bool) -> Outcome {
+fn outcome(model: &Model, former: &Volume, is_pod_named: bool) -> ReleaseOutcome {
     let state = state(model, former);
     if state.is_in_progress() || state.has_succeeded() {
-        Outcome::DeleteWithBackup
+        ReleaseOutcome::DeleteWithBackup
     } else if !is_pod_named || !may_have_only_copy(model, former) {
-        Outcome::DeleteWithQuorum
+        ReleaseOutcome::DeleteWithQuorum
     } else if is_agent_listed(model, former) {
-        Outcome::SaveThenDelete
+        ReleaseOutcome::SaveThenDelete
     } else {
-        Outcome::Stay
+        ReleaseOutcome::Keep
     }
 }
 
@@ -71,12 +71,12 @@ pub(crate) fn releasable(model: &Model) -> impl Iterator<Item = &Volume> {
             volume.is_unowned() || state.is_held_by_restore(volume)
         }
     });
-    state.kept_for_operator().chain(others)
+    state.volumes_retained_for_operator().chain(others)
 }
 
 /// Returns the volumes that are released if an operator resumes this part of the `decommission`
 /// plan.
-pub(crate) fn selected<'m>(model: &'m Model, part: &PlanPart) -> Vec<&'m Volume> {
+pub(crate) fn selected_volumes<'m>(model: &'m Model, part: &PlanPart) -> Vec<&'m Volume> {
     // Resuming the whole plan releases only the routine volumes of a scale-in. The operator may not
     // know about unsaved or unwritable volumes, so their pod has to be named.
     let is_routine = |volume: &Volume| {
@@ -93,8 +93,10 @@ pub(crate) fn selected<'m>(model: &'m Model, part: &PlanPart) -> Vec<&'m Volume>
 /// Whether resuming this part of the plan would keep at least one volume because it cannot be
 /// saved.
 pub(crate) fn keeps_any(model: &Model, part: &PlanPart) -> bool {
-    let mut volumes = selected(model, part).into_iter();
-    volumes.any(|former| outcome(model, former, part.phase.is_some()) == Outcome::Stay)
+    let mut volumes = selected_volumes(model, part).into_iter();
+    volumes.any(|former| {
+        outcome(model, former, part.phase.is_some()) == ReleaseOutcome::Keep
+    })
 }
 
 /// Checks a request to resume this part of the plan, and returns any remarks for the operator about
@@ -107,12 +109,12 @@ pub(crate) fn validate(
     model: &Model,
     part: &PlanPart,
 ) -> Result<Option<String>, ReleaseError> {
-    let volumes = selected(model, part);
+    let volumes = selected_volumes(model, part);
     let outcome = |former| outcome(model, former, part.phase.is_some());
     if let Some(first) = volumes.first()
         && volumes
             .iter()
-            .all(|former| outcome(former) == Outcome::Stay)
+            .all(|former| outcome(former) == ReleaseOutcome::Keep)
     {
         return Err(ReleaseError::AgentAway {
             pod: first.pod().slot(),
@@ -123,33 +125,37 @@ pub(crate) fn validate(
     let mut remarks = Vec::new();
     for former in volumes {
         let remark = match outcome(former) {
-            Outcome::DeleteWithBackup if state(model, former).is_in_progress() => {
-                BEING_SAVED
+            ReleaseOutcome::DeleteWithBackup if state(model, former).is_in_progress() => {
+                BEING_SAVED_REMARK
             }
-            Outcome::DeleteWithQuorum if may_have_only_copy(model, former) => {
+            ReleaseOutcome::DeleteWithQuorum if may_have_only_copy(model, former) => {
                 "is kept until the cluster has a quorum again"
             }
-            Outcome::DeleteWithBackup | Outcome::DeleteWithQuorum
+            ReleaseOutcome::DeleteWithBackup | ReleaseOutcome::DeleteWithQuorum
                 if has_backup_in_sandbox(model, former) =>
             {
-                ONLY_IN_SANDBOX
+                ONLY_IN_SANDBOX_REMARK
             }
-            Outcome::DeleteWithBackup | Outcome::DeleteWithQuorum => continue,
-            Outcome::SaveThenDelete => {
+            ReleaseOutcome::DeleteWithBackup | ReleaseOutcome::DeleteWithQuorum => {
+                continue;
+            }
+            ReleaseOutcome::SaveThenDelete => {
                 "may have the only copy of a write, so it is saved as a backup first. It is deleted once that has \
                  succeeded, and kept if it fails"
             }
-            Outcome::Stay => "is kept, since it cannot be saved while its agent is away",
+            ReleaseOutcome::Keep => {
+                "is kept, since it cannot be saved while its agent is away"
+            }
         };
-        remarks.push(sentence(former, remark));
+        remarks.push(format_remark(former, remark));
     }
     Ok((!remarks.is_empty()).then(|| remarks.join(" ")))
 }
 
-const BEING_SAVED: &str =
+const BEING_SAVED_REMARK: &str =
     "is being saved. It is deleted once that has succeeded, and kept if it fails";
 
-const ONLY_IN_SANDBOX: &str = "is deleted, and its backup is only in the scheduler's Mesos sandbox, which an agent can \
+const ONLY_IN_SANDBOX_REMARK: &str = "is deleted, and its backup is only in the scheduler's Mesos sandbox, which an agent can \
                                collect after a restart of the scheduler. If you need that backup, download it";
 
 fn has_backup_in_sandbox(model: &Model, former: &Volume) -> bool {
@@ -162,7 +168,7 @@ fn has_backup_in_sandbox(model: &Model, former: &Volume) -> bool {
     checks.any(BackupCheck::is_in_sandbox)
 }
 
-fn sentence(former: &Volume, predicate: &str) -> String {
+fn format_remark(former: &Volume, predicate: &str) -> String {
     let (pod, host) = (former.pod(), &former.placement().hostname);
     format!("The volume of {pod} on {host} {predicate}.")
 }
@@ -170,7 +176,7 @@ fn sentence(former: &Volume, predicate: &str) -> String {
 /// Releases the volumes that this part of the plan selects, in a way that loses no acknowledged
 /// write.
 pub(crate) fn release(model: &mut Model, part: &PlanPart) {
-    let outcomes: Vec<(ReservationId, Outcome)> = selected(model, part)
+    let outcomes: Vec<(ReservationId, ReleaseOutcome)> = selected_volumes(model, part)
         .into_iter()
         .map(|former| {
             let outcome = outcome(model, former, part.phase.is_some());
@@ -179,22 +185,22 @@ pub(crate) fn release(model: &mut Model, part: &PlanPart) {
         .collect();
     for (volume, outcome) in &outcomes {
         match outcome {
-            Outcome::DeleteWithBackup => delete(model, volume),
-            Outcome::DeleteWithQuorum => model
+            ReleaseOutcome::DeleteWithBackup => mark_for_deletion(model, volume),
+            ReleaseOutcome::DeleteWithQuorum => model
                 .state
                 .change_volume(volume, |volume| volume.release(None)),
-            Outcome::SaveThenDelete => {
+            ReleaseOutcome::SaveThenDelete => {
                 save::begin(model, volume);
-                delete(model, volume);
+                mark_for_deletion(model, volume);
             }
-            Outcome::Stay => {}
+            ReleaseOutcome::Keep => {}
         }
     }
 }
 
 /// Marks a volume for deletion, even if the current voters lack its writes. A volume that is saved
 /// or being saved is deleted only if its backups still exist at that time.
-fn delete(model: &mut Model, id: &ReservationId) {
+fn mark_for_deletion(model: &mut Model, id: &ReservationId) {
     let decision = match model.state.volume(id).map(|volume| state(model, volume)) {
         Some(state) if state.is_in_progress() || state.has_succeeded() => {
             ReleaseDecision::DeleteIfSaved
@@ -206,7 +212,10 @@ fn delete(model: &mut Model, id: &ReservationId) {
         .change_volume(id, |volume| volume.release(Some(decision)));
 }
 
-pub(crate) fn of_pod(model: &Model, pod: SlotName) -> impl Iterator<Item = &Volume> {
+pub(crate) fn releasable_of_pod(
+    model: &Model,
+    pod: SlotName,
+) -> impl Iterator<Item = &Volume> {
     releasable(model).filter(move |former| former.pod().slot() == pod)
 }
 
@@ -220,22 +229,24 @@ pub(crate) fn validate_discard(
     model: &Model,
     pod: SlotName,
 ) -> Result<Option<String>, ReleaseError> {
-    if of_pod(model, pod).next().is_none() {
+    if releasable_of_pod(model, pod).next().is_none() {
         return Err(ReleaseError::NoVolume(pod));
     }
     let mut remarks = Vec::new();
-    for former in of_pod(model, pod) {
+    for former in releasable_of_pod(model, pod) {
         let remark = match state(model, former) {
-            state if state.is_in_progress() => BEING_SAVED.to_owned(),
-            VolumeState::Failed(cause) | VolumeState::BackupLost(cause) => format!(
+            state if state.is_in_progress() => BEING_SAVED_REMARK.to_owned(),
+            SaveState::Failed(cause) | SaveState::BackupLost(cause) => format!(
                 "is deleted although it is NOT saved: {}",
                 cause.trim_end_matches('.')
             ),
-            VolumeState::Unread => "is deleted although it is NOT saved".to_owned(),
-            _ if has_backup_in_sandbox(model, former) => ONLY_IN_SANDBOX.to_owned(),
+            SaveState::Unread => "is deleted although it is NOT saved".to_owned(),
+            _ if has_backup_in_sandbox(model, former) => {
+                ONLY_IN_SANDBOX_REMARK.to_owned()
+            }
             _ => continue,
         };
-        remarks.push(sentence(former, &remark));
+        remarks.push(format_remark(former, &remark));
     }
     Ok((!remarks.is_empty()).then(|| remarks.join(" ")))
 }
@@ -243,10 +254,10 @@ pub(crate) fn validate_discard(
 /// Marks a pod's retained volumes for deletion, including those that may have the only copy of a
 /// write.
 pub(crate) fn discard(model: &mut Model, pod: SlotName) {
-    let volumes: Vec<ReservationId> = of_pod(model, pod)
+    let volumes: Vec<ReservationId> = releasable_of_pod(model, pod)
         .map(|former| former.id().clone())
         .collect();
     for volume in &volumes {
-        delete(model, volume);
+        mark_for_deletion(model, volume);
     }
 }

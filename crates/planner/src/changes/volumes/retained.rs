@@ -4,7 +4,7 @@
 use etcd_launch::SlotName;
 
 use super::release;
-use super::save::{self, VolumeState};
+use super::save::{self, SaveState};
 use crate::model::Model;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::state::Volume;
@@ -14,7 +14,7 @@ use crate::waiting::{
 
 /// Describes the retained volumes that are kept until an operator releases them.
 pub(crate) fn awaiting_operator(model: &Model) -> impl Iterator<Item = RetainedVolume> {
-    let kept = model.state.kept_for_operator();
+    let kept = model.state.volumes_retained_for_operator();
     kept.map(|volume| {
         unfinished_save(model, volume).unwrap_or_else(|| describe_idle(model, volume))
     })
@@ -26,21 +26,24 @@ pub(crate) fn unfinished_save(model: &Model, volume: &Volume) -> Option<Retained
     let state = save::state(model, volume);
     let Some(failure) = state.failure() else {
         let progress = save::progress(model, volume)?;
-        return Some(without_commands(volume, RetainedState::Saving(progress)));
+        return Some(describe_without_commands(
+            volume,
+            RetainedState::Saving(progress),
+        ));
     };
     let is_releasable = release::releasable(model).any(|other| other == volume);
     Some(RetainedVolume {
         save: save_choice(model, volume),
         release: is_releasable.then(|| release_choice(model, volume.pod().slot())),
-        ..without_commands(volume, RetainedState::SaveFailed(failure.to_owned()))
+        ..describe_without_commands(volume, RetainedState::SaveFailed(failure.to_owned()))
     })
 }
 
 /// Returns the result of saving the volume as backups, or `None` unless that has succeeded.
 pub(crate) fn save_result(model: &Model, volume: &Volume) -> Option<SaveResult> {
     match save::state(model, volume) {
-        VolumeState::Empty => Some(SaveResult::Empty),
-        VolumeState::Saved(backups) => Some(SaveResult::Backups(backups)),
+        SaveState::Empty => Some(SaveResult::Empty),
+        SaveState::Saved(backups) => Some(SaveResult::Backups(backups)),
         _ => None,
     }
 }
@@ -52,21 +55,24 @@ fn describe_idle(model: &Model, volume: &Volume) -> RetainedVolume {
     } else if save::has_unsaved_data(model, volume) {
         (RetainedState::Unsaved, save_choice(model, volume))
     } else if model.target.wants(pod) && model.state.reservation_of(pod).is_none() {
-        return without_commands(volume, RetainedState::AwaitsPod);
+        return describe_without_commands(volume, RetainedState::AwaitsPod);
     } else if let Some(result) = save_result(model, volume) {
         (RetainedState::Saved(result), None)
     } else {
         let has_successor = model.state.slots().has(pod);
-        return without_commands(volume, RetainedState::Redundant { has_successor });
+        return describe_without_commands(
+            volume,
+            RetainedState::Redundant { has_successor },
+        );
     };
     RetainedVolume {
         save,
         release: Some(release_choice(model, pod)),
-        ..without_commands(volume, state)
+        ..describe_without_commands(volume, state)
     }
 }
 
-fn without_commands(volume: &Volume, state: RetainedState) -> RetainedVolume {
+fn describe_without_commands(volume: &Volume, state: RetainedState) -> RetainedVolume {
     RetainedVolume {
         pod: volume.pod().slot(),
         host: volume.placement().hostname.clone(),
@@ -84,7 +90,7 @@ fn save_choice(model: &Model, volume: &Volume) -> Option<SaveChoice> {
         return None;
     }
     Some(match save::state(model, volume) {
-        VolumeState::Failed(_) => SaveChoice::AfterRepair,
+        SaveState::Failed(_) => SaveChoice::AfterRepair,
         _ => SaveChoice::Possible,
     })
 }
@@ -93,13 +99,13 @@ fn save_choice(model: &Model, volume: &Volume) -> Option<SaveChoice> {
 pub(crate) fn release_choice(model: &Model, pod: SlotName) -> ReleaseChoice {
     let plan = PlanName::Decommission;
     let part = PlanPart::phase(plan, PhaseName::of(plan, pod));
-    let volumes = || release::of_pod(model, pod);
+    let volumes = || release::releasable_of_pod(model, pod);
     let unwritable = volumes().filter(|volume| volume.is_unwritable());
     let has_failed = |volume| save::state(model, volume).failure().is_some();
     ReleaseChoice {
         pod,
-        volumes: volumes().count(),
-        unwritable_on: unwritable
+        volume_count: volumes().count(),
+        unwritable_hosts: unwritable
             .map(|volume| volume.placement().hostname.clone())
             .collect(),
         is_unsavable: volumes().any(has_failed) || release::keeps_any(model, &part),

@@ -2,14 +2,14 @@
 //!
 //! The request is persisted in the table of volumes, so it survives a scheduler restart. A reader
 //! task lists the copies of the data on the volume, and the [exporter](super::export) saves each
-//! copy. [`VolumeState`] is the progress, derived from the table of volumes and the backup catalog.
+//! copy. [`SaveState`] is the progress, derived from the table of volumes and the backup catalog.
 
 use etcd_launch::SlotName;
 use etcd_launch::volume_jobs::JobState;
 
 use super::export;
 use crate::changes::lifecycle::selection;
-use crate::copies::{READER_ATTEMPTS, VOLUME_READ_TIMEOUT};
+use crate::copies::{MAX_READER_ATTEMPTS, VOLUME_READ_TIMEOUT};
 use crate::health::{quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::offer::{Hostname, ReservationId};
@@ -29,7 +29,7 @@ pub enum SaveError {
     #[error(
         "Mesos does not list agent {0}, which has the volume. Bring the agent back first"
     )]
-    AgentAway(Hostname),
+    AgentMissing(Hostname),
     /// A restore is in progress. It may be about to give the volume to a member, and an export
     /// would slow it down.
     #[error("a restore is in progress. Try again when `plan watch restore` has ended")]
@@ -48,7 +48,7 @@ pub enum SaveError {
 
 /// The progress of saving a retained volume as backups.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum VolumeState {
+pub enum SaveState {
     /// No operator has asked to save the volume.
     Unread,
     /// A reader task has yet to list the contents.
@@ -70,22 +70,22 @@ pub enum VolumeState {
     Released,
 }
 
-impl VolumeState {
+impl SaveState {
     /// Whether a save has been requested, and has no result yet.
     #[must_use]
     pub fn is_in_progress(&self) -> bool {
-        matches!(self, VolumeState::Reading | VolumeState::Saving)
+        matches!(self, SaveState::Reading | SaveState::Saving)
     }
 
     /// Whether saving has ended with all of the volume's data in backups, or has found no data.
     pub(crate) fn has_succeeded(&self) -> bool {
-        matches!(self, VolumeState::Empty | VolumeState::Saved(_))
+        matches!(self, SaveState::Empty | SaveState::Saved(_))
     }
 
     /// Whether the volume may have data that is in no backup, and has not been released for
     /// deletion.
     pub(crate) fn is_unsaved(&self) -> bool {
-        !self.has_succeeded() && *self != VolumeState::Released
+        !self.has_succeeded() && *self != SaveState::Released
     }
 
     /// Returns why the volume is unsaved although an operator asked to save it, or `None` if
@@ -93,41 +93,41 @@ impl VolumeState {
     #[must_use]
     pub fn failure(&self) -> Option<&str> {
         match self {
-            VolumeState::Failed(cause) | VolumeState::BackupLost(cause) => Some(cause),
+            SaveState::Failed(cause) | SaveState::BackupLost(cause) => Some(cause),
             _ => None,
         }
     }
 }
 
 /// Returns the progress of saving a volume that its pod has left.
-pub(crate) fn state(model: &Model, volume: &Volume) -> VolumeState {
+pub(crate) fn state(model: &Model, volume: &Volume) -> SaveState {
     let contents = volume.contents();
     match &contents.listing {
-        Listing::Requested => VolumeState::Reading,
-        Listing::Listed(_) if contents.is_being_saved() => VolumeState::Saving,
+        Listing::Requested => SaveState::Reading,
+        Listing::Listed(_) if contents.is_being_saved() => SaveState::Saving,
         // The volume has been destroyed, so it can no longer be read or kept, whatever happens to
         // its backups.
-        Listing::Listed(_) if model.inventory.destroyed.contains(volume.id()) => {
-            VolumeState::Released
+        Listing::Listed(_) if model.inventory.destroyed_volumes.contains(volume.id()) => {
+            SaveState::Released
         }
-        Listing::Listed(_) if contents.copies.is_empty() => VolumeState::Empty,
+        Listing::Listed(_) if contents.copies.is_empty() => SaveState::Empty,
         Listing::Listed(_) => state_of_backups(model, volume),
-        Listing::Failed(cause) => VolumeState::Failed(cause.clone()),
+        Listing::Failed(cause) => SaveState::Failed(cause.clone()),
         Listing::Known | Listing::Unread => {
             let is_deletable = volume.is_given_up()
                 || volume.is_unowned() && voters_have_its_writes(model, volume);
             if is_deletable && !has_unsaved_data(model, volume) {
-                VolumeState::Released
+                SaveState::Released
             } else {
-                VolumeState::Unread
+                SaveState::Unread
             }
         }
     }
 }
 
-fn state_of_backups(model: &Model, volume: &Volume) -> VolumeState {
-    if let Some(cause) = lost_backup(model, volume) {
-        return VolumeState::BackupLost(cause);
+fn state_of_backups(model: &Model, volume: &Volume) -> SaveState {
+    if let Some(cause) = lost_backup_error(model, volume) {
+        return SaveState::BackupLost(cause);
     }
     let checked = volume
         .contents()
@@ -143,10 +143,10 @@ fn state_of_backups(model: &Model, volume: &Volume) -> VolumeState {
         });
     checked
         .collect::<Option<_>>()
-        .map_or(VolumeState::Saving, VolumeState::Saved)
+        .map_or(SaveState::Saving, SaveState::Saved)
 }
 
-fn lost_backup(model: &Model, volume: &Volume) -> Option<String> {
+fn lost_backup_error(model: &Model, volume: &Volume) -> Option<String> {
     volume.contents().copies.iter().find_map(|copy| {
         let id = copy.backup_id()?;
         let defect = model.inventory.known_backups.check(id)?.defect()?;
@@ -167,19 +167,19 @@ pub(crate) fn has_unsaved_data(model: &Model, volume: &Volume) -> bool {
 
 /// Whether the backup or the newer cluster that had this copy's writes is gone.
 pub(crate) fn has_lost_successor(model: &Model, copy: &DataCopy) -> bool {
-    custody_hold(model, copy) == Some(ReleaseBlocker::SuccessorLost)
+    custody_blocker(model, copy) == Some(ReleaseBlocker::SuccessorLost)
 }
 
 /// Whether the backup or the newer cluster that had this copy's writes is gone, or its existence
 /// cannot be confirmed now.
 pub(crate) fn lacks_successor(model: &Model, copy: &DataCopy) -> bool {
     matches!(
-        custody_hold(model, copy),
+        custody_blocker(model, copy),
         Some(ReleaseBlocker::SuccessorLost | ReleaseBlocker::BackupUnconfirmed)
     )
 }
 
-fn custody_hold(model: &Model, copy: &DataCopy) -> Option<ReleaseBlocker> {
+fn custody_blocker(model: &Model, copy: &DataCopy) -> Option<ReleaseBlocker> {
     let voters = Voters::of(&model.state, true);
     release_guard::check_custody(copy, &model.inventory.known_backups, &voters).err()
 }
@@ -222,7 +222,7 @@ pub(super) fn begin(model: &mut Model, id: &ReservationId) {
     }
     model.state.change_volume(id, Volume::request_save);
     let reader = model.inventory.readers.entry(id.clone()).or_default();
-    (reader.wanted_since, reader.failures) = (model.clock, Failures::default());
+    (reader.needed_since, reader.failures) = (model.clock, Failures::default());
 }
 
 /// Returns the pod's retained volumes that can be saved now, or why there are none.
@@ -234,20 +234,20 @@ pub(crate) fn validate(model: &Model, pod: SlotName) -> Result<Vec<&Volume>, Sav
     let left = persisted.left_volumes().iter();
     let mut volumes: Vec<&Volume> = left
         .filter(|volume| {
-            volume.pod().slot() == pod && state(model, volume) != VolumeState::Released
+            volume.pod().slot() == pod && state(model, volume) != SaveState::Released
         })
         .collect();
     if volumes.is_empty() {
         return Err(SaveError::NoVolume(pod));
     }
 
-    volumes.retain(|volume| !matches!(state(model, volume), VolumeState::Saved(_)));
+    volumes.retain(|volume| !matches!(state(model, volume), SaveState::Saved(_)));
     let Some(first) = volumes.first().copied() else {
         return Err(SaveError::AlreadySaved(pod));
     };
     volumes.retain(|volume| is_agent_listed(model, volume));
     let Some(reachable) = volumes.first().copied() else {
-        return Err(SaveError::AgentAway(first.placement().hostname.clone()));
+        return Err(SaveError::AgentMissing(first.placement().hostname.clone()));
     };
     if persisted.is_restoring() && !persisted.cluster().is_formed() {
         return Err(SaveError::Restoring);
@@ -287,7 +287,7 @@ pub(crate) fn record_pass(model: &mut Model) {
     }
     let (state, inventory) = (&model.state, &mut model.inventory);
     inventory
-        .destroyed
+        .destroyed_volumes
         .retain(|id| state.volume(id).is_some_and(Volume::is_unowned));
     inventory
         .known_backups
@@ -301,11 +301,11 @@ fn reader_failure(model: &Model, volume: &Volume) -> Option<String> {
         return Some("Mesos has lost its agent".to_owned());
     }
     let reader = model.inventory.readers.get(volume.id())?;
-    if reader.failures.in_a_row >= READER_ATTEMPTS {
+    if reader.failures.in_a_row >= MAX_READER_ATTEMPTS {
         return reader.failures.last.clone();
     }
     let waits_since = reader
-        .wanted_since
+        .needed_since
         .max(reader.failures.retry_at.unwrap_or_default());
     if reader.task.is_none() && model.clock.since(waits_since) >= VOLUME_READ_TIMEOUT {
         return Some(

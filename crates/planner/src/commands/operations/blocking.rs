@@ -19,7 +19,7 @@ use crate::waiting::{Cause, WaitingReason};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunningRestore {
     /// The backup or the member's data that is restored.
-    pub what: String,
+    pub source: String,
     /// The ID and the author of the restore's operation. `None` for a restore that was started by
     /// an option instead of a command.
     pub operation: Option<(OperationId, String)>,
@@ -27,7 +27,7 @@ pub struct RunningRestore {
 
 impl fmt::Display for RunningRestore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a restore of {} is running", self.what)?;
+        write!(f, "a restore of {} is running", self.source)?;
         if let Some((id, author)) = &self.operation {
             write!(f, " (operation {id}, by {author})")?;
         }
@@ -43,20 +43,20 @@ pub fn restore(state: &PersistedState) -> Option<RunningRestore> {
     }
     let restore = state.restore()?;
     Some(RunningRestore {
-        what: restore.what.clone(),
-        operation: restoring(state)
+        source: restore.what.clone(),
+        operation: restore_operation(state)
             .map(|operation| (operation.id, operation.author.clone())),
     })
 }
 
-fn restoring(state: &PersistedState) -> Option<&Operation> {
+fn restore_operation(state: &PersistedState) -> Option<&Operation> {
     state
         .operations()
         .running()
         .find(|operation| matches!(operation.goal, Goal::Restore { .. }))
 }
 
-fn defragmentation(state: &PersistedState) -> Option<&Operation> {
+fn defragmentation_operation(state: &PersistedState) -> Option<&Operation> {
     state
         .operations()
         .running()
@@ -66,7 +66,7 @@ fn defragmentation(state: &PersistedState) -> Option<&Operation> {
 /// Returns a running operation that stopping the cluster would interrupt. An update that was
 /// accepted while the cluster was stopped does not count: it has not begun while the members start,
 /// and must not keep an operator from stopping them again.
-pub(crate) fn of_shutdown(state: &PersistedState) -> Option<&Operation> {
+pub(crate) fn operation_blocking_stop(state: &PersistedState) -> Option<&Operation> {
     let is_down = state.cluster().shutdown().is_some();
     state.operations().running().find(|operation| {
         let has_not_begun = is_down && matches!(operation.goal, Goal::Update(_));
@@ -88,7 +88,10 @@ pub(crate) fn rollouts(state: &PersistedState) -> impl Iterator<Item = &Operatio
 }
 
 /// The running operations whose subject is this pod or its host, the oldest first.
-fn of_pod(state: &PersistedState, pod: SlotName) -> impl Iterator<Item = &Operation> {
+fn operations_on_pod(
+    state: &PersistedState,
+    pod: SlotName,
+) -> impl Iterator<Item = &Operation> {
     let pod = pod.current();
     state
         .operations()
@@ -105,13 +108,13 @@ fn of_pod(state: &PersistedState, pod: SlotName) -> impl Iterator<Item = &Operat
 
 /// Returns the operation that is changing this pod's member. Returns `None` for the scheduler's
 /// automatic repairs, which have no operation.
-pub(crate) fn changing<'m>(
+pub(crate) fn operation_changing_pod<'m>(
     model: &'m Assessment<'_>,
     pod: SlotName,
 ) -> Option<&'m Operation> {
     let state = &model.state;
     if replacement::is_restarting(model, pod) {
-        let restart = of_pod(state, pod).find(|operation| {
+        let restart = operations_on_pod(state, pod).find(|operation| {
             matches!(
                 operation.goal,
                 Goal::Pod(_, PodGoal::Restart { .. } | PodGoal::Resume)
@@ -120,9 +123,9 @@ pub(crate) fn changing<'m>(
         return restart.or_else(|| rollouts(state).next());
     }
     if defragmenting::busy(model, state, model.clock) == Some(pod) {
-        return defragmentation(state);
+        return defragmentation_operation(state);
     }
-    if let Some(operation) = of_pod(state, pod).next() {
+    if let Some(operation) = operations_on_pod(state, pod).next() {
         return Some(operation);
     }
     let mut slots = state
@@ -130,7 +133,7 @@ pub(crate) fn changing<'m>(
         .values()
         .filter(|slot| slot.pod() == pod.pod());
     let is_in_rollout = slots.any(|slot| {
-        slot.updating().is_some()
+        slot.update_attempt().is_some()
             || slot.replacement().cause() == Some(ReplaceCause::Update)
             || !slot.is_deployed()
             || !model.target.wants(pod.current())
@@ -143,21 +146,21 @@ pub(crate) fn changing<'m>(
 }
 
 /// Returns the operation that is changing the pod which `cause` waits for.
-pub(crate) fn of_cause<'m>(
+pub(crate) fn operation_behind_cause<'m>(
     model: &'m Assessment<'_>,
     cause: &Cause,
 ) -> Option<&'m Operation> {
     if *cause == Cause::LastReplacement {
         let mut volumes = model.state.left_volumes().iter();
         let old = volumes.find(|volume| volume.awaits_replacement())?;
-        return changing(model, old.pod().slot());
+        return operation_changing_pod(model, old.pod().slot());
     }
-    changing(model, cause.awaited_pod()?)
+    operation_changing_pod(model, cause.awaited_pod()?)
 }
 
 /// Returns the operation that this pod waits for, or `None` if the pod's own pending change belongs
 /// to that same operation.
-pub(crate) fn of_wait<'m>(
+pub(crate) fn awaited_operation<'m>(
     model: &'m Assessment<'_>,
     pod: SlotName,
     reason: &WaitingReason,
@@ -165,28 +168,32 @@ pub(crate) fn of_wait<'m>(
     let state = &model.state;
     state.operations().running().next()?;
     let awaited = match reason {
-        WaitingReason::RestoreIsStaging => return restoring(state),
+        WaitingReason::RestoreIsStaging => return restore_operation(state),
         WaitingReason::MembershipUnsettled {
             why: Cause::RestartEndsFirst(_),
-        } => return changing(model, pod),
-        WaitingReason::OneAtATime { busy } => changing(model, *busy)?,
+        } => return operation_changing_pod(model, pod),
+        WaitingReason::OneAtATime { busy } => operation_changing_pod(model, *busy)?,
         WaitingReason::WaitingForOthers { why }
-        | WaitingReason::MembershipUnsettled { why } => of_cause(model, why)?,
+        | WaitingReason::MembershipUnsettled { why } => {
+            operation_behind_cause(model, why)?
+        }
         WaitingReason::StopWouldCostQuorum { .. } => {
             let absent = state
                 .slots()
                 .names()
                 .filter(|other| *other != pod && !model.status(*other).is_serving());
-            absent.filter_map(|other| changing(model, other)).next()?
+            absent
+                .filter_map(|other| operation_changing_pod(model, other))
+                .next()?
         }
         _ => return None,
     };
     // Find the operation that the pod's own change belongs to. If no operation names the pod, the
     // change is part of a rollout or a defragmentation, or is an automatic repair.
     let own_operation =
-        of_pod(state, pod)
+        operations_on_pod(state, pod)
             .next()
-            .or_else(|| match defragmentation(state) {
+            .or_else(|| match defragmentation_operation(state) {
                 Some(defragmentation) if defragmentation.id != awaited.id => {
                     Some(defragmentation)
                 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use etcd_launch::{ClusterId, MemberId, SlotName};
 
-use crate::changes::agents::{self, HostNeeded};
-use crate::changes::progress::{self, Work};
-use crate::changes::volumes::save::{self, VolumeState};
+use crate::changes::agents::{self, HostDeletionBlocker};
+use crate::changes::progress::{self, WorkStatus};
+use crate::changes::volumes::save::{self, SaveState};
 use crate::changes::{self, decommission, shutdown, undone_steps};
 use crate::health::assess;
 use crate::model::Model;
@@ -22,7 +22,7 @@ use crate::waiting::WaitingReason;
 /// An announced update fails if the scheduler has not been restarted after this long. Marathon
 /// restarts a scheduler within seconds of an update, so the update was evidently never sent to
 /// Marathon.
-const ANNOUNCEMENT_EXPIRES_AFTER: Duration = Duration::from_secs(300);
+const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The progress of a running operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,7 +74,7 @@ const WORKING: Progress = Progress {
     reason: None,
 };
 
-fn waits(stage: GoalStage, plan: PlanName, reason: Option<String>) -> Evaluation {
+fn in_progress(stage: GoalStage, plan: PlanName, reason: Option<String>) -> Evaluation {
     Continue(Progress {
         stage,
         plan: Some(plan),
@@ -83,14 +83,15 @@ fn waits(stage: GoalStage, plan: PlanName, reason: Option<String>) -> Evaluation
 }
 
 fn waits_for_plan(plan: PlanName) -> Evaluation {
-    waits(GoalStage::Working, plan, None)
+    in_progress(GoalStage::Working, plan, None)
 }
 
 pub(super) fn evaluate(model: &Assessment<'_>, operation: &Operation) -> Evaluation {
     match &operation.goal {
         Goal::Stored => Break(Succeeded),
         Goal::StopCluster
-            if model.state.is_stopped() && shutdown::still_running(model).is_empty() =>
+            if model.state.is_stopped()
+                && shutdown::pods_still_running(model).is_empty() =>
         {
             Break(Succeeded)
         }
@@ -99,20 +100,20 @@ pub(super) fn evaluate(model: &Assessment<'_>, operation: &Operation) -> Evaluat
             Break(Succeeded)
         }
         Goal::StartCluster => waits_for_plan(PlanName::Recovery),
-        Goal::Update(_) if model.state.is_stopped() => waits(
+        Goal::Update(_) if model.state.is_stopped() => in_progress(
             GoalStage::AwaitingQuorum,
             PlanName::Update,
             Some("the cluster is stopped, and gets the options after `start`".to_owned()),
         ),
-        Goal::AnnouncedUpdate(_) => of_announcement(model, operation),
-        Goal::Pod(pod, goal) => of_pod(model, operation, *pod, goal),
+        Goal::AnnouncedUpdate(_) => evaluate_announcement(model, operation),
+        Goal::Pod(pod, goal) => evaluate_pod_goal(model, operation, *pod, goal),
         Goal::Drain(host) => match agents::validate_host_deletion(model, host) {
             Ok(()) => Break(Succeeded),
             Err(blocker)
                 if blocker.may_clear_by_itself()
-                    || blocker == HostNeeded::NothingListed =>
+                    || blocker == HostDeletionBlocker::NoAgentList =>
             {
-                waits(
+                in_progress(
                     GoalStage::Working,
                     PlanName::Recovery,
                     Some(blocker.to_string()),
@@ -120,24 +121,23 @@ pub(super) fn evaluate(model: &Assessment<'_>, operation: &Operation) -> Evaluat
             }
             Err(blocker) => Break(Failed(blocker.to_string())),
         },
-        Goal::Plan(PlanName::Maintenance) => of_defragmentation(model, operation),
-        Goal::Update(_) | Goal::Rollout(PlanName::Update, _) => of_update(model),
-        Goal::Plan(plan) | Goal::Rollout(plan, _) => of_plan(model, *plan),
-        Goal::Restore { number, stopped_by } => {
-            of_restore(model, *number).map_break(|result| match (result, stopped_by) {
+        Goal::Plan(PlanName::Maintenance) => evaluate_defragmentation(model, operation),
+        Goal::Update(_) | Goal::Rollout(PlanName::Update, _) => evaluate_update(model),
+        Goal::Plan(plan) | Goal::Rollout(plan, _) => evaluate_plan(model, *plan),
+        Goal::Restore { number, stopped_by } => evaluate_restore(model, *number)
+            .map_break(|result| match (result, stopped_by) {
                 (PlanFailed(cause), Some(by)) => OperationResult::Cancelled {
                     by: by.clone(),
                     cause,
                 },
                 (result, _) => result,
-            })
-        }
-        Goal::Stop(PlanName::Restore) => of_rollback(model),
+            }),
+        Goal::Stop(PlanName::Restore) => evaluate_rollback(model),
         Goal::Stop(_) => succeed_once_members_serve(model),
         Goal::GoneHost(host, pods, reservations) => {
-            of_gone_host(model, host, pods, reservations)
+            evaluate_gone_host(model, host, pods, reservations)
         }
-        Goal::SaveVolumes(pod) => of_retained_volumes(model, *pod),
+        Goal::SaveVolumes(pod) => evaluate_save_volumes(model, *pod),
         Goal::Uninstall => match model.state.uninstall() {
             Some(uninstall) if uninstall.complete => Break(Succeeded),
             _ => waits_for_plan(PlanName::Deploy),
@@ -149,11 +149,11 @@ pub(super) fn evaluate(model: &Assessment<'_>, operation: &Operation) -> Evaluat
 /// Evaluates an update that was announced but has not reached the scheduler yet, and fails it after
 /// a timeout. Only the scheduler that DC/OS is about to replace runs this, because the start of the
 /// new scheduler ends the wait.
-fn of_announcement(model: &Assessment<'_>, operation: &Operation) -> Evaluation {
+fn evaluate_announcement(model: &Assessment<'_>, operation: &Operation) -> Evaluation {
     let since = operation
         .started_at
         .max(model.started.unwrap_or(model.clock));
-    if model.clock.since(since) >= ANNOUNCEMENT_EXPIRES_AFTER {
+    if model.clock.since(since) >= ANNOUNCEMENT_TIMEOUT {
         let cause = "DC/OS has not restarted the scheduler with these options. See `update status`";
         return Break(Failed(cause.to_owned()));
     }
@@ -165,7 +165,7 @@ fn of_announcement(model: &Assessment<'_>, operation: &Operation) -> Evaluation 
 
 /// Evaluates the operation of declaring a host gone. It succeeds once that host's pods serve
 /// elsewhere, regardless of faults of pods on other hosts.
-fn of_gone_host(
+fn evaluate_gone_host(
     model: &Assessment<'_>,
     host: &Hostname,
     pods: &[SlotName],
@@ -181,11 +181,11 @@ fn of_gone_host(
     if let Some(step) = undone.find(|step| pods.contains(&step.pod)) {
         return Break(Failed(step.cause_and_remedy().0));
     }
-    // The host has come back, and `agents::note_returned` has cleared the mark that it is gone.
+    // The host has come back, and `agents::clear_host_gone` has cleared the mark that it is gone.
     if let Some(pod) = pods_still_on_host.iter().find(|pod| {
         pods.contains(pod)
             && progress::is_pod_steady(model, **pod)
-            && !model.state.slots()[**pod].notes().host_gone
+            && !model.state.slots()[**pod].reservation_flags().host_gone
     }) {
         return Break(Failed(format!(
             "host {host} has returned, and {pod} serves there"
@@ -201,7 +201,7 @@ fn of_gone_host(
     }
 }
 
-fn of_pod(
+fn evaluate_pod_goal(
     model: &Assessment<'_>,
     operation: &Operation,
     pod: SlotName,
@@ -336,7 +336,7 @@ fn failed_replacement(
             },
         );
     }
-    if let Some(why) = slot.replacement().given_up() {
+    if let Some(why) = slot.replacement().given_up_reason() {
         return Some(Failed(format!("{pod} was not replaced: {why}")));
     }
     let stays = slot.votes()
@@ -359,7 +359,7 @@ fn wrong_host_error(slot: &Slot, chosen: Option<&Hostname>) -> Option<String> {
     })
 }
 
-fn of_retained_volumes(model: &Assessment<'_>, pod: SlotName) -> Evaluation {
+fn evaluate_save_volumes(model: &Assessment<'_>, pod: SlotName) -> Evaluation {
     let volumes = model
         .state
         .left_volumes()
@@ -380,7 +380,7 @@ fn of_retained_volumes(model: &Assessment<'_>, pod: SlotName) -> Evaluation {
     let mut retained = states
         .iter()
         .map(|(_, state)| state)
-        .filter(|state| **state != VolumeState::Released)
+        .filter(|state| **state != SaveState::Released)
         .peekable();
     if retained.peek().is_some() && retained.all(|state| !state.is_unsaved()) {
         Break(Succeeded)
@@ -397,10 +397,10 @@ fn has_work(
     model: &Assessment<'_>,
     plan: PlanName,
 ) -> ControlFlow<OperationResult, bool> {
-    match progress::work(model, plan) {
-        Work::Remains => Continue(true),
-        Work::Done => Continue(false),
-        Work::Failed(errors) => Break(PlanFailed(errors.join("; "))),
+    match progress::work_status(model, plan) {
+        WorkStatus::Remains => Continue(true),
+        WorkStatus::Done => Continue(false),
+        WorkStatus::Failed(errors) => Break(PlanFailed(errors.join("; "))),
     }
 }
 
@@ -420,19 +420,19 @@ fn progress_of_plan(model: &Assessment<'_>, plan: PlanName) -> Evaluation {
     match changes::of(plan).awaited_approval(model, &model.state) {
         Some(
             pause @ (WaitingReason::ClientsSwitch { .. } | WaitingReason::ClientsRenew),
-        ) => waits(GoalStage::AwaitingClients, plan, Some(pause.to_string())),
+        ) => in_progress(GoalStage::AwaitingClients, plan, Some(pause.to_string())),
         _ => waits_for_plan(plan),
     }
 }
 
-fn of_plan(model: &Assessment<'_>, plan: PlanName) -> Evaluation {
+fn evaluate_plan(model: &Assessment<'_>, plan: PlanName) -> Evaluation {
     if has_work(model, plan)? {
         return progress_of_plan(model, plan);
     }
     // A rolling restart skips a member that is about to leave. Wait until it has left, because it
     // would stay without a restart if its removal were cancelled.
     if plan == PlanName::RollingRestart
-        && let Some(departure) = plan_of_departure(model)
+        && let Some(departure) = plan_removing_member(model)
     {
         return waits_for_plan(departure);
     }
@@ -442,14 +442,14 @@ fn of_plan(model: &Assessment<'_>, plan: PlanName) -> Evaluation {
 
 /// Evaluates a defragmentation. Its plan also counts as complete if the members have left the
 /// cluster, as all do in a restore, so the operation fails in that case.
-fn of_defragmentation(model: &Assessment<'_>, operation: &Operation) -> Evaluation {
+fn evaluate_defragmentation(model: &Assessment<'_>, operation: &Operation) -> Evaluation {
     let (cluster, round) = (
         model.state.cluster(),
         model.state.maintenance().round.as_ref(),
     );
     let is_same_cluster =
         cluster.is_formed() && cluster.since() <= Some(operation.started_at);
-    match of_plan(model, PlanName::Maintenance) {
+    match evaluate_plan(model, PlanName::Maintenance) {
         Break(Succeeded) if !is_same_cluster || round.is_none_or(|round| round.steps.is_empty()) => Break(Failed(
             "the members were replaced or restored before their turn, and so were not defragmented".to_owned(),
         )),
@@ -457,7 +457,7 @@ fn of_defragmentation(model: &Assessment<'_>, operation: &Operation) -> Evaluati
     }
 }
 
-fn of_restore(model: &Assessment<'_>, number: u32) -> Evaluation {
+fn evaluate_restore(model: &Assessment<'_>, number: u32) -> Evaluation {
     let Some(restore) = model
         .state
         .restore()
@@ -482,7 +482,7 @@ fn of_restore(model: &Assessment<'_>, number: u32) -> Evaluation {
     let has_work = has_work(model, PlanName::Restore)?;
     match changes::of(PlanName::Restore).activity_outside_steps(model) {
         Some(WaitingReason::PreparingRestore { .. }) => {
-            waits(GoalStage::Preparing, PlanName::Restore, None)
+            in_progress(GoalStage::Preparing, PlanName::Restore, None)
         }
         _ if has_work || restore.awaits_check() || !model.state.cluster().is_formed() => {
             waits_for_plan(PlanName::Restore)
@@ -493,29 +493,29 @@ fn of_restore(model: &Assessment<'_>, number: u32) -> Evaluation {
 
 /// A rollback has succeeded once the old members serve again. The stopped restore keeps its error, so that error alone
 /// does not fail the rollback.
-fn of_rollback(model: &Assessment<'_>) -> Evaluation {
+fn evaluate_rollback(model: &Assessment<'_>) -> Evaluation {
     let cluster = model.state.cluster();
     let has_failed = cluster
         .restore()
         .is_some_and(|restore| restore.has_failed());
-    match progress::work(model, PlanName::Restore) {
-        Work::Done | Work::Failed(_) if cluster.is_formed() => {
+    match progress::work_status(model, PlanName::Restore) {
+        WorkStatus::Done | WorkStatus::Failed(_) if cluster.is_formed() => {
             succeed_once_members_serve(model)
         }
-        Work::Failed(errors) if has_failed => Break(PlanFailed(errors.join("; "))),
+        WorkStatus::Failed(errors) if has_failed => Break(PlanFailed(errors.join("; "))),
         _ => waits_for_plan(PlanName::Restore),
     }
 }
 
 /// Evaluates an update, which goes through up to three plans: `update`, `switch-tls` and
 /// `decommission`.
-fn of_update(model: &Assessment<'_>) -> Evaluation {
+fn evaluate_update(model: &Assessment<'_>) -> Evaluation {
     for plan in [PlanName::Update, PlanName::SwitchTls] {
         if has_work(model, plan)? {
             return progress_of_plan(model, plan);
         }
     }
-    if let Some(departure) = plan_of_departure(model) {
+    if let Some(departure) = plan_removing_member(model) {
         return waits_for_plan(departure);
     }
     fail_if_left_undone(model, PlanName::Update)?;
@@ -523,7 +523,7 @@ fn of_update(model: &Assessment<'_>) -> Evaluation {
 }
 
 /// Returns the plan that still has to remove a member, or `None` if no member is leaving.
-fn plan_of_departure(model: &Assessment<'_>) -> Option<PlanName> {
+fn plan_removing_member(model: &Assessment<'_>) -> Option<PlanName> {
     if model.state.slots().names().any(SlotName::is_leaving) {
         Some(PlanName::Update)
     } else if decommission::surplus(&model.state, &model.target).is_empty() {
@@ -554,7 +554,7 @@ fn succeed_once_members_serve(model: &Assessment<'_>) -> Evaluation {
     } else {
         return Break(Succeeded);
     };
-    waits(
+    in_progress(
         stage,
         PlanName::Deploy,
         Some("waiting for the members to serve".to_owned()),

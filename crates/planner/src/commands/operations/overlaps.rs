@@ -5,7 +5,7 @@ use std::fmt;
 
 use etcd_launch::SlotName;
 
-use super::{goal_of, interruption, stops_restore};
+use super::{goal_of, result_if_interrupted, stops_restore};
 use crate::changes::agents;
 use crate::changes::update::{self, Method};
 use crate::model::Model;
@@ -38,7 +38,7 @@ pub enum Relation {
     Conflicts(FailureMode, FailureMode),
     /// The new operation changes no member until the running operation has finished its changes to
     /// members.
-    GoesFirst,
+    RunningGoesFirst,
     /// The new command pauses the running operation until its plan is resumed.
     Paused,
     /// Both operations are updates, and are rolled out together.
@@ -106,7 +106,7 @@ impl fmt::Display for Overlap<'_> {
             ),
             Relation::Paused => f.write_str("is running, and would wait until the plan is resumed."),
             Relation::Merged => f.write_str("is running. It is rolled out together with this, and has the same result."),
-            Relation::GoesFirst => f.write_str("is running, and this waits for it."),
+            Relation::RunningGoesFirst => f.write_str("is running, and this waits for it."),
             Relation::Continues => f.write_str("is running, and continues. The two take turns, one member at a time."),
         }
     }
@@ -125,18 +125,18 @@ pub fn overlaps<'s>(
     let goal = goal_of(command, state, state);
     let after = StateAfterCommand::of(state, target, command);
     let overlap = |running: &'s Operation| {
-        let relation = match interruption(state, running, command, &goal, "", running.id)
-        {
-            Some(OperationResult::Superseded { .. }) => Relation::Superseded,
-            Some(_) => Relation::Cancelled,
-            None if stops_restore(command)
-                && matches!(running.goal, Goal::Restore { .. }) =>
-            {
-                Relation::Cancelled
-            }
-            None => of_plan_command(command, &running.goal)
-                .or_else(|| after.relation(&running.goal, &goal))?,
-        };
+        let relation =
+            match result_if_interrupted(state, running, command, &goal, "", running.id) {
+                Some(OperationResult::Superseded { .. }) => Relation::Superseded,
+                Some(_) => Relation::Cancelled,
+                None if stops_restore(command)
+                    && matches!(running.goal, Goal::Restore { .. }) =>
+                {
+                    Relation::Cancelled
+                }
+                None => relation_to_plan_command(command, &running.goal)
+                    .or_else(|| after.relation(&running.goal, &goal))?,
+            };
         Some(Overlap { running, relation })
     };
     state.operations().running().filter_map(overlap).collect()
@@ -144,7 +144,7 @@ pub fn overlaps<'s>(
 
 /// Returns how a `plan` command affects a running operation, if it pauses or skips that operation's
 /// steps.
-fn of_plan_command(command: &Command, running: &Goal) -> Option<Relation> {
+fn relation_to_plan_command(command: &Command, running: &Goal) -> Option<Relation> {
     let Command::TellPlan { verb, part } = command else {
         return None;
     };
@@ -166,7 +166,7 @@ fn of_plan_command(command: &Command, running: &Goal) -> Option<Relation> {
 struct StateAfterCommand {
     model: Model,
     /// Whether the running or newly requested defragmentation covers only one member.
-    defragments_one: bool,
+    defragments_one_member: bool,
 }
 
 impl StateAfterCommand {
@@ -184,7 +184,7 @@ impl StateAfterCommand {
         };
         StateAfterCommand {
             model: Model::new(id.clone(), target.clone(), state.clone()),
-            defragments_one,
+            defragments_one_member: defragments_one,
         }
     }
 
@@ -219,11 +219,14 @@ impl StateAfterCommand {
             && *running != DEFRAGMENTATION
             && !matches!(running, Goal::Drain(_));
         Some(
-            match (self.endangers(new, running), self.endangers(running, new)) {
+            match (
+                self.failure_mode(new, running),
+                self.failure_mode(running, new),
+            ) {
                 (Some(running), Some(new)) => Relation::Conflicts(running, new),
                 (Some(running), None) => Relation::MayFail(running),
                 (None, Some(new)) => Relation::MayPrevent(new),
-                (None, None) if new_waits => Relation::GoesFirst,
+                (None, None) if new_waits => Relation::RunningGoesFirst,
                 (None, None) => Relation::Continues,
             },
         )
@@ -231,7 +234,7 @@ impl StateAfterCommand {
 
     /// Returns how working towards the goal `other_goal` can keep `goal` from being reached, or `None` if
     /// it cannot.
-    fn endangers(&self, other_goal: &Goal, goal: &Goal) -> Option<FailureMode> {
+    fn failure_mode(&self, other_goal: &Goal, goal: &Goal) -> Option<FailureMode> {
         let model = &self.model;
         let leaves = |pod: &SlotName| !model.target.wants(pod.current());
         let pods_on = |host| agents::pods_on(&model.state, host);
@@ -279,11 +282,12 @@ impl StateAfterCommand {
             (_, Goal::Plan(PlanName::Maintenance)) if is_update => (
                 FailureMode::NotDefragmented,
                 self.moves_members()
-                    || self.defragments_one && model.pods().any(|pod| leaves(&pod)),
+                    || self.defragments_one_member
+                        && model.pods().any(|pod| leaves(&pod)),
             ),
             (_, Goal::Plan(PlanName::Maintenance)) => (
                 FailureMode::NotDefragmented,
-                self.defragments_one && replaces_a_member(other_goal),
+                self.defragments_one_member && replaces_a_member(other_goal),
             ),
             _ => return None,
         };

@@ -1,5 +1,5 @@
 use super::*;
-use crate::health::witness_table::Statement;
+use crate::health::witness_table::WitnessReport;
 use crate::model::time::Timestamp;
 
 const FRESH: Duration = Duration::from_secs(1);
@@ -13,14 +13,14 @@ const NO_LEADER: ProbeAnswer = ProbeAnswer::Response {
     has_quorum: false,
     symptom: Some(Symptom::NoLeader),
 };
-const LOST: MesosAnswer = MesosAnswer::Unreachable { is_credible: true };
+const AGENT_UNREACHABLE: MesosAnswer = MesosAnswer::Unreachable { is_credible: true };
 
 /// Returns every value that a witness's entry can have: each of `answers` once fresh and once
 /// expired, and `None`.
-fn statements<T: Copy>(answers: &[T]) -> Vec<Option<Statement<T>>> {
+fn statements<T: Copy>(answers: &[T]) -> Vec<Option<WitnessReport<T>>> {
     let present = answers.iter().flat_map(|answer| {
         [FRESH, EXPIRED].map(|age| {
-            Some(Statement {
+            Some(WitnessReport {
                 answer: *answer,
                 age,
             })
@@ -50,20 +50,20 @@ fn all_tables() -> Vec<WitnessTable> {
     let mesos_answers = statements(&[
         Mesos::Stopped(StopReason::NotRunning),
         Mesos::Stopped(StopReason::HostGone),
-        LOST,
+        AGENT_UNREACHABLE,
         Mesos::Unreachable { is_credible: false },
         Mesos::WithoutEtcd,
         Mesos::EtcdStarted,
         Mesos::Running,
     ]);
     let ages = [None, Some(FRESH), Some(EXPIRED)];
-    let mut tables = vec![silent()];
+    let mut tables = vec![empty_table()];
     vary(&mut tables, &probes, |table, value| table.probe = value);
     vary(&mut tables, &executors, |table, value| {
         table.executor = value
     });
     vary(&mut tables, &ages, |table, value| {
-        table.served_without_gap = value
+        table.uninterrupted_report_age = value
     });
     vary(&mut tables, &peers, |table, value| table.peers = value);
     vary(&mut tables, &mesos_answers, |table, value| {
@@ -73,7 +73,7 @@ fn all_tables() -> Vec<WitnessTable> {
         table.agent_returned_ago = value
     });
     vary(&mut tables, &ages, |table, value| {
-        table.agent_unregistered = value
+        table.unregistered_list_age = value
     });
     tables
 }
@@ -93,20 +93,20 @@ fn vary<V: Copy>(
     *tables = varied.collect();
 }
 
-fn silent() -> WitnessTable {
+fn empty_table() -> WitnessTable {
     WitnessTable {
         probe: None,
         executor: None,
-        served_without_gap: None,
+        uninterrupted_report_age: None,
         peers: None,
         mesos: None,
         agent_returned_ago: None,
-        agent_unregistered: None,
-        since: Timestamp(7),
+        unregistered_list_age: None,
+        unavailable_since: Timestamp(7),
     }
 }
 
-fn fresh<T>(statement: Option<Statement<T>>) -> Option<T> {
+fn fresh<T>(statement: Option<WitnessReport<T>>) -> Option<T> {
     statement
         .filter(|statement| statement.age == FRESH)
         .map(|statement| statement.answer)
@@ -118,21 +118,25 @@ fn an_expired_answer_is_the_same_as_none() {
         let without_expired = WitnessTable {
             probe: table.probe.filter(|statement| statement.age == FRESH),
             executor: table.executor.filter(|statement| statement.age == FRESH),
-            served_without_gap: table.served_without_gap.filter(|age| *age == FRESH),
+            uninterrupted_report_age: table
+                .uninterrupted_report_age
+                .filter(|age| *age == FRESH),
             peers: table.peers.filter(|statement| statement.age == FRESH),
             // Mesos reports only changes, so its answer never expires.
-            mesos: table.mesos.map(|statement| Statement {
+            mesos: table.mesos.map(|statement| WitnessReport {
                 age: FRESH,
                 ..statement
             }),
             agent_returned_ago: table.agent_returned_ago.filter(|age| *age == FRESH),
-            agent_unregistered: table.agent_unregistered.filter(|age| *age == FRESH),
-            since: table.since,
+            unregistered_list_age: table
+                .unregistered_list_age
+                .filter(|age| *age == FRESH),
+            unavailable_since: table.unavailable_since,
         };
         let (finding, expected) = (derive(&table), derive(&without_expired));
         assert_eq!(
-            (finding.reason, finding.standing),
-            (expected.reason, expected.standing),
+            (finding.reason, finding.liveness),
+            (expected.reason, expected.liveness),
             "{table:?}"
         );
         assert_eq!(
@@ -144,7 +148,7 @@ fn an_expired_answer_is_the_same_as_none() {
 
 /// Returns the first design rule that `finding` violates for `table`, if any. The rules are stated
 /// independently of the row order of the decision tables in `health/finding.rs`.
-fn broken_rule(table: &WitnessTable, finding: Finding) -> Option<&'static str> {
+fn violated_rule(table: &WitnessTable, finding: Finding) -> Option<&'static str> {
     let (probe, executor, peers) = (
         fresh(table.probe),
         fresh(table.executor),
@@ -156,7 +160,7 @@ fn broken_rule(table: &WitnessTable, finding: Finding) -> Option<&'static str> {
     let serves_probe = matches!(probe, Some(SERVES | ProbeAnswer::Rejected));
     let has_served_read = serves_probe || executor == Some(ExecutorAnswer::Served);
     let is_seen_by_others = peers == Some(PeersAnswer::FollowAsLeader)
-        || table.served_without_gap == Some(FRESH);
+        || table.uninterrupted_report_age == Some(FRESH);
     let executor_fails = matches!(
         executor,
         Some(ExecutorAnswer::Failed | ExecutorAnswer::FailedAndIdle)
@@ -173,13 +177,13 @@ fn broken_rule(table: &WitnessTable, finding: Finding) -> Option<&'static str> {
         || peers == Some(PeersAnswer::CannotReachMember);
     let has_reason_for_doubt = has_served_read
         || is_seen_by_others
-        || table.agent_unregistered == Some(FRESH)
+        || table.unregistered_list_age == Some(FRESH)
         || probe == Some(ProbeAnswer::Due)
         || table.agent_returned_ago == Some(FRESH);
     let is_host_gone = mesos == Some(MesosAnswer::Stopped(StopReason::HostGone));
     let rules = [
         (
-            is_down && !is_host_gone && table.agent_unregistered == Some(FRESH),
+            is_down && !is_host_gone && table.unregistered_list_age == Some(FRESH),
             "a host may be late after the master's restart",
         ),
         (is_host_gone && !is_down, "an operator's word counts"),
@@ -192,7 +196,7 @@ fn broken_rule(table: &WitnessTable, finding: Finding) -> Option<&'static str> {
             "an open peer link is not serving",
         ),
         (
-            finding.is_ruled_out() && !is_seen_not_to_serve,
+            finding.is_known_not_serving() && !is_seen_not_to_serve,
             "silence is no proof",
         ),
         (
@@ -204,7 +208,7 @@ fn broken_rule(table: &WitnessTable, finding: Finding) -> Option<&'static str> {
             "a member that a witness sees serve is up",
         ),
         (
-            is_down && !is_reported_down && mesos != Some(LOST),
+            is_down && !is_reported_down && mesos != Some(AGENT_UNREACHABLE),
             "downtime needs a witness",
         ),
         (
@@ -216,7 +220,10 @@ fn broken_rule(table: &WitnessTable, finding: Finding) -> Option<&'static str> {
             "a witness is enough",
         ),
         (
-            mesos == Some(LOST) && peers.is_none() && !has_reason_for_doubt && !is_down,
+            mesos == Some(AGENT_UNREACHABLE)
+                && peers.is_none()
+                && !has_reason_for_doubt
+                && !is_down,
             "without peers, Mesos is a witness",
         ),
         (
@@ -226,7 +233,7 @@ fn broken_rule(table: &WitnessTable, finding: Finding) -> Option<&'static str> {
         (
             finding
                 .down_since()
-                .is_some_and(|since| since != table.since),
+                .is_some_and(|since| since != table.unavailable_since),
             "downtime begins with the gap",
         ),
     ];
@@ -240,7 +247,7 @@ fn every_combination_of_witnesses_keeps_the_rules() {
     for table in all_tables() {
         let finding = derive(&table);
         assert_eq!(
-            broken_rule(&table, finding),
+            violated_rule(&table, finding),
             None,
             "{finding:?} for {table:#?}"
         );

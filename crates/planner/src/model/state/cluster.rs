@@ -164,7 +164,9 @@ impl Cluster {
             ClusterState::Formed { .. } if self.is_identity_unknown() => {
                 Lifecycle::Adopting
             }
-            ClusterState::Formed { .. } if self.stopped().is_some() => Lifecycle::Stopped,
+            ClusterState::Formed { .. } if self.shutdown_if_stopped().is_some() => {
+                Lifecycle::Stopped
+            }
             ClusterState::Formed { .. } => Lifecycle::Running,
             ClusterState::Joining { .. } => Lifecycle::Joining,
             ClusterState::Switching { restore, step } => {
@@ -207,7 +209,7 @@ impl Cluster {
 
     /// Returns the reason if all members are being stopped, for a restore or an abandoned
     /// bootstrap.
-    pub fn why_stopping(&self) -> Option<&str> {
+    pub fn stop_reason(&self) -> Option<&str> {
         match &self.state {
             ClusterState::AbandoningBootstrap { why, .. }
             | ClusterState::Switching {
@@ -267,7 +269,9 @@ impl Cluster {
     /// Returns the initial cluster token with which members are launched.
     pub(super) fn token(&self) -> Option<ClusterToken> {
         if self.is_identity_unknown() {
-            return Some(adopted_token(self.selected().unwrap_or(ClusterId::UNKNOWN)));
+            return Some(adopted_token(
+                self.selected_for_adoption().unwrap_or(ClusterId::UNKNOWN),
+            ));
         }
         Some(self.incarnation()?.token.clone())
     }
@@ -288,7 +292,7 @@ impl Cluster {
 
     /// Returns the cluster on whose volumes members may be started, once an adoption in progress
     /// has chosen one.
-    pub(crate) fn selected(&self) -> Option<ClusterId> {
+    pub(crate) fn selected_for_adoption(&self) -> Option<ClusterId> {
         match self.identity()? {
             ClusterIdentity::Adopting { selected, .. } => *selected,
             ClusterIdentity::Known(_) => None,

@@ -135,7 +135,7 @@ impl DataCopy {
 
     /// Whether the copy is unsaved and belongs to a member that a restore has stopped, so that the
     /// safety backup waits for it. Any other copy may be much older.
-    pub(crate) fn is_awaited(&self) -> bool {
+    pub(crate) fn is_needed_for_safety_backup(&self) -> bool {
         self.is_unsaved() && (self.origin.is_voter || self.found.is_none())
     }
 

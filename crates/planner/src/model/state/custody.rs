@@ -18,7 +18,7 @@ use crate::model::time::Timestamp;
 
 /// The number of consecutive failed uploads after which an operator's request to save a volume
 /// fails.
-const UPLOAD_ATTEMPTS: u32 = 3;
+const MAX_UPLOAD_ATTEMPTS: u32 = 3;
 
 /// The copy of etcd's data that is being uploaded from a volume as a backup. There is at most one
 /// at a time.
@@ -213,7 +213,7 @@ impl PersistedState {
     }
 
     /// Returns the export in progress, if its upload URL has this secret.
-    pub(crate) fn export_with(&self, secret: &str) -> Option<Export<'_>> {
+    pub(crate) fn export_with_secret(&self, secret: &str) -> Option<Export<'_>> {
         self.export().filter(|it| it.upload.secret == secret)
     }
 
@@ -269,7 +269,7 @@ impl PersistedState {
         result: Result<VolumeBackup, &str>,
         at: Timestamp,
     ) {
-        let Some(export) = self.export_with(secret) else {
+        let Some(export) = self.export_with_secret(secret) else {
             return;
         };
         let (id, kept) = (export.volume.id().clone(), export.copy);
@@ -280,9 +280,9 @@ impl PersistedState {
             result.clone().map_or(Custody::Unsaved, Custody::Saved),
         );
         match result {
-            result if is_requested => {
-                self.change_volume(&id, |volume| count_attempt(volume, result.err(), at))
-            }
+            result if is_requested => self.change_volume(&id, |volume| {
+                record_upload_attempt(volume, result.err(), at)
+            }),
             Ok(backup) => {
                 self.record_successor(&id, kept, Successor::Backup(backup.id));
                 if let Some(replaced) = self.replaced_mut(kept.owner.cluster_id) {
@@ -305,7 +305,7 @@ impl PersistedState {
         at: Timestamp,
     ) {
         if let Some(replaced) = self.replaced_mut(cluster) {
-            replaced.failures.note(why, at);
+            replaced.failures.record(why, at);
         }
     }
 
@@ -334,7 +334,7 @@ impl PersistedState {
         let Some(replaced) = self.replaced.iter().find(is_unrecorded) else {
             return;
         };
-        let mut sources = self.copies_of(replaced).sources().into_iter();
+        let mut sources = self.copies_of(replaced).safety_backup_sources().into_iter();
         let Some((id, kept)) = sources.find_map(|(volume, copy)| {
             Some((
                 volume.id().clone(),
@@ -564,8 +564,8 @@ fn later_position(end: Option<LogPosition>, other: LogPosition) -> Option<LogPos
 }
 
 /// Records the outcome of an upload for a volume that an operator has asked to save, and fails the
-/// save after `UPLOAD_ATTEMPTS` errors in a row.
-fn count_attempt(volume: &mut Volume, error: Option<&str>, at: Timestamp) {
+/// save after `MAX_UPLOAD_ATTEMPTS` errors in a row.
+fn record_upload_attempt(volume: &mut Volume, error: Option<&str>, at: Timestamp) {
     let Listing::Listed(failures) = &mut volume.contents.listing else {
         return;
     };
@@ -573,8 +573,8 @@ fn count_attempt(volume: &mut Volume, error: Option<&str>, at: Timestamp) {
         *failures = Failures::default();
         return;
     };
-    failures.note(why, at);
-    if failures.in_a_row >= UPLOAD_ATTEMPTS {
+    failures.record(why, at);
+    if failures.in_a_row >= MAX_UPLOAD_ATTEMPTS {
         volume.fail_save(why);
     }
 }

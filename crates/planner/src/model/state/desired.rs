@@ -33,7 +33,7 @@ impl Slot {
     /// an update has begun but has not relaunched the member yet.
     pub fn last_launch_config(&self) -> Option<&LaunchConfig> {
         let launch = self.launch();
-        match self.updating() {
+        match self.update_attempt() {
             Some(update)
                 if launch.is_none_or(|it| it.generation <= update.generation) =>
             {
@@ -49,7 +49,7 @@ impl Slot {
 
     /// Adjusts the TLS stage of the next launch to the scheme (http or https) of `url`, the peer
     /// URL under which the other members know this member.
-    pub(crate) fn match_peer_url(&mut self, url: &str) {
+    pub(crate) fn align_tls_with_peer_url(&mut self, url: &str) {
         if let Some(config) = &mut self.launch_config {
             config.tls = config.tls.at_peer_url(url);
         }
@@ -119,7 +119,7 @@ impl Slot {
 
     /// Whether the pod stays paused when a restore replaces its cluster. This is true of every
     /// pause except an adoption's.
-    pub(crate) fn is_held_paused(&self) -> bool {
+    pub(crate) fn stays_paused_in_restore(&self) -> bool {
         self.paused.is_some() && !self.is_being_compared()
     }
 }

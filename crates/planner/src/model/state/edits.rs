@@ -96,7 +96,7 @@ impl PersistedState {
         let mut state = PersistedState {
             framework_id: Some(found.framework_id.clone()),
             framework_user: Some(found.framework_user.clone()),
-            reserved_as: found.reserved_as.clone(),
+            reserved_as: found.reservation_framework_id.clone(),
             adopted: Some(now),
             ..PersistedState::new(target)
         };
@@ -147,7 +147,7 @@ impl PersistedState {
 
     /// Marks the persisted authentication state as uncertain, so that the scheduler reads it from
     /// etcd again.
-    pub(crate) fn doubt_authentication(&mut self) {
+    pub(crate) fn mark_authentication_uncertain(&mut self) {
         self.authentication_in_doubt = true;
     }
 

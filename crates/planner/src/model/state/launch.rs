@@ -121,14 +121,14 @@ pub struct Failures {
 const BACKOFF: Backoff = Backoff::from_secs(1, 300);
 
 /// The delay before the next launch, given the number of failures before the newest one.
-pub(crate) fn back_off(failures_before: u32) -> Duration {
+pub(crate) fn backoff_delay(failures_before: u32) -> Duration {
     BACKOFF.delay(failures_before.saturating_add(1))
 }
 
 impl Failures {
     /// Records a failed attempt, and sets the time of the next one.
-    pub(crate) fn note(&mut self, why: &str, now: Timestamp) {
-        self.retry_at = Some(now.plus(back_off(self.in_a_row)));
+    pub(crate) fn record(&mut self, why: &str, now: Timestamp) {
+        self.retry_at = Some(now.plus(backoff_delay(self.in_a_row)));
         self.in_a_row += 1;
         self.last = Some(why.to_owned());
     }
@@ -238,7 +238,7 @@ impl Slot {
     }
 
     pub(crate) fn record_failure(&mut self, why: &str, now: Timestamp) {
-        self.failures.note(why, now);
+        self.failures.record(why, now);
     }
 
     pub(crate) fn delay_launch(&mut self, until: Timestamp) {
@@ -256,8 +256,8 @@ mod tests {
 
     #[test]
     fn back_off_doubles_to_a_limit() {
-        let seconds: Vec<u64> = (0..11).map(|n| back_off(n).as_secs()).collect();
+        let seconds: Vec<u64> = (0..11).map(|n| backoff_delay(n).as_secs()).collect();
         assert_eq!(seconds, [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
-        assert_eq!(back_off(u32::MAX), back_off(10));
+        assert_eq!(backoff_delay(u32::MAX), backoff_delay(10));
     }
 }

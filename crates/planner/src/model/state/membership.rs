@@ -157,7 +157,7 @@ impl Membership {
     }
 
     /// Whether the member is being added as a learner, or is a learner that awaits promotion.
-    pub(crate) fn joins(&self) -> bool {
+    pub(crate) fn is_joining(&self) -> bool {
         matches!(self, Membership::Adding { .. } | Membership::Learner(_))
     }
 }
@@ -194,19 +194,23 @@ impl Slot {
     }
 
     /// Returns the latest position that the current member's WAL is known to have reached.
-    pub fn reached(&self) -> Option<LogPosition> {
+    pub fn wal_high_water_mark(&self) -> Option<LogPosition> {
         let reached = self.reached.as_ref()?;
         let member_id = self.membership.member_id()?;
         (reached.member_id == member_id).then_some(reached.position)
     }
 
     /// Returns when the slot's WAL position was last recorded.
-    pub(crate) fn reached_at(&self) -> Option<Timestamp> {
+    pub(crate) fn wal_high_water_mark_at(&self) -> Option<Timestamp> {
         Some(self.reached?.at)
     }
 
-    pub(crate) fn raise_reached(&mut self, position: LogPosition, at: Timestamp) {
-        let before = self.reached();
+    pub(crate) fn raise_wal_high_water_mark(
+        &mut self,
+        position: LogPosition,
+        at: Timestamp,
+    ) {
+        let before = self.wal_high_water_mark();
         let position = before.unwrap_or_default().or_later(position);
         if let Some(member_id) = self.membership.member_id()
             && before != Some(position)
@@ -226,7 +230,7 @@ impl Slot {
     ) {
         // Align the TLS stage with the peer URL now. The cluster may form before this member is
         // launched, and the launch must not use the slot's former URL scheme.
-        self.match_peer_url(&peer_url);
+        self.align_tls_with_peer_url(&peer_url);
         self.membership = Membership::InitialMember(EnrolledMember {
             member_id,
             peer_url,
@@ -253,11 +257,11 @@ impl Slot {
     }
 
     /// Records that etcd was started on the volume, or may have been.
-    pub(crate) fn note_started(&mut self) {
+    pub(crate) fn record_started(&mut self) {
         let votes = !self.membership.is_learner();
         if let Some(enrolled) = self.membership.enrolled_mut() {
             enrolled.started = true;
-            self.note(|notes| notes.was_used |= votes);
+            self.update_reservation_flags(|notes| notes.was_used |= votes);
         }
     }
 
@@ -265,19 +269,19 @@ impl Slot {
     pub(crate) fn promote(&mut self) {
         if let Membership::Learner(learner) = &self.membership {
             self.membership = Membership::Voter(learner.clone());
-            self.note(|notes| notes.was_used = true);
+            self.update_reservation_flags(|notes| notes.was_used = true);
         }
     }
 
     /// Marks the member as lost: it is never started again, and has to be removed from etcd.
-    pub(crate) fn lose_member(&mut self, why: impl Into<LossCause>) {
+    pub(crate) fn mark_member_lost(&mut self, why: impl Into<LossCause>) {
         if let Some(member_id) = self.membership.member_id() {
             self.membership = Membership::lost(member_id, why);
         }
     }
 
     /// Allows a lost member to be reinstated as `voter`, as long as etcd has not removed it.
-    pub(crate) fn allow_return(&mut self, voter: Option<EnrolledMember>) {
+    pub(crate) fn allow_reinstatement(&mut self, voter: Option<EnrolledMember>) {
         if let Membership::Lost { may_return, .. } = &mut self.membership {
             *may_return = voter;
         }

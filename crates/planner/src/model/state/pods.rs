@@ -56,7 +56,7 @@ impl Pod {
     }
 }
 
-fn select<T>((current, leaving): Pair<T>, name: SlotName) -> Option<T> {
+fn select_slot<T>((current, leaving): Pair<T>, name: SlotName) -> Option<T> {
     match name {
         SlotName::Current(_) => current,
         SlotName::Leaving(_) => leaving,
@@ -72,11 +72,11 @@ pub struct Slots {
 
 impl Slots {
     pub fn get(&self, name: SlotName) -> Option<&Slot> {
-        select(self.pods.get(&name.pod())?.slots(), name)
+        select_slot(self.pods.get(&name.pod())?.slots(), name)
     }
 
     pub fn get_mut(&mut self, name: SlotName) -> Option<&mut Slot> {
-        select(self.pods.get_mut(&name.pod())?.slots_mut(), name)
+        select_slot(self.pods.get_mut(&name.pod())?.slots_mut(), name)
     }
 
     pub fn has(&self, name: SlotName) -> bool {
@@ -116,7 +116,7 @@ impl Slots {
     /// Inserts `slot` into a pod: as the leaving slot if `slot` has a successor, and otherwise as
     /// the current slot. If this replaces an existing slot, that slot's ID is kept.
     pub fn insert(&mut self, pod: PodIndex, mut slot: Slot) {
-        let (mut current, mut leaving) = self.take(pod);
+        let (mut current, mut leaving) = self.take_pod(pod);
         let position = if slot.replacement.has_successor() {
             &mut leaving
         } else {
@@ -129,14 +129,14 @@ impl Slots {
             volume.pod = pod;
         }
         *position = Some(Box::new(slot));
-        self.put(pod, (current, leaving));
+        self.put_pod(pod, (current, leaving));
     }
 
     /// Removes a slot. The pod is removed together with its last slot.
     pub fn remove(&mut self, name: SlotName) -> Option<Slot> {
-        let (mut current, mut leaving) = self.take(name.pod());
-        let removed = select((Some(&mut current), Some(&mut leaving)), name)?.take();
-        self.put(name.pod(), (current, leaving));
+        let (mut current, mut leaving) = self.take_pod(name.pod());
+        let removed = select_slot((Some(&mut current), Some(&mut leaving)), name)?.take();
+        self.put_pod(name.pod(), (current, leaving));
         removed.map(|slot| *slot)
     }
 
@@ -158,7 +158,7 @@ impl Slots {
     /// Adds a second slot to the pod for a successor, if the pod's member is to be replaced with
     /// the method `JoinFirst`. The old member's slot becomes the leaving slot.
     pub(crate) fn add_successor(&mut self, pod: PodIndex, now: Timestamp) {
-        let (mut current, mut leaving) = self.take(pod);
+        let (mut current, mut leaving) = self.take_pod(pod);
         if leaving.is_none()
             && let Some(old) = &mut current
             && let Some(new) = old.begin_handover(now)
@@ -166,21 +166,21 @@ impl Slots {
             let id = self.next_id(pod);
             leaving = current.replace(Box::new(Slot { id, ..new }));
         }
-        self.put(pod, (current, leaving));
+        self.put_pod(pod, (current, leaving));
     }
 
     /// Removes and returns the successor's slot. The old member's slot becomes the pod's current
     /// slot again.
     pub(crate) fn remove_successor(&mut self, pod: PodIndex) -> Option<Slot> {
-        let (mut old, new) = match self.take(pod) {
+        let (mut old, new) = match self.take_pod(pod) {
             (Some(new), Some(old)) => (old, new),
             unchanged => {
-                self.put(pod, unchanged);
+                self.put_pod(pod, unchanged);
                 return None;
             }
         };
         old.end_handover(&new);
-        self.put(pod, (Some(old), None));
+        self.put_pod(pod, (Some(old), None));
         Some(*new)
     }
 
@@ -192,7 +192,7 @@ impl Slots {
         }
     }
 
-    fn take(&mut self, pod: PodIndex) -> Pair<Box<Slot>> {
+    fn take_pod(&mut self, pod: PodIndex) -> Pair<Box<Slot>> {
         match self.pods.remove(&pod) {
             None => (None, None),
             Some(Pod::Single(slot)) => (Some(slot), None),
@@ -201,7 +201,7 @@ impl Slots {
         }
     }
 
-    fn put(&mut self, index: PodIndex, slots: Pair<Box<Slot>>) {
+    fn put_pod(&mut self, index: PodIndex, slots: Pair<Box<Slot>>) {
         let pod = match slots {
             (None, None) => return,
             (Some(slot), None) => Pod::Single(slot),

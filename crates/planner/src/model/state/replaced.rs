@@ -74,10 +74,10 @@ impl ReplacedCluster {
     }
 
     /// Whether the safety backup of this replaced cluster has to take `copy` into account.
-    pub(super) fn counts(&self, volume: &Volume, copy: &DataCopy) -> bool {
+    pub(super) fn is_relevant_copy(&self, volume: &Volume, copy: &DataCopy) -> bool {
         // A copy on a volume that its pod has left still counts, since the pod may take that volume
         // again.
-        let may_return = !self.skips_left_volumes && copy.is_awaited();
+        let may_return = !self.skips_left_volumes && copy.is_needed_for_safety_backup();
         copy.cluster_id == self.cluster_id
             && volume.placement.stage != PlacementStage::GivenUp
             && (volume.owner == Owner::Slot || may_return)
@@ -103,7 +103,7 @@ impl<'a> ReplacedCopies<'a> {
 
     /// Returns the reported copies that still have to be saved, best first: intact before corrupt,
     /// then newest first, then voters first.
-    pub(crate) fn sources(&self) -> Vec<(&'a Volume, &'a DataCopy)> {
+    pub(crate) fn safety_backup_sources(&self) -> Vec<(&'a Volume, &'a DataCopy)> {
         let mut sources: Vec<_> = self
             .unsaved()
             .filter(|(_, copy)| copy.found.is_some())
@@ -178,7 +178,7 @@ impl PersistedState {
         ReplacedCopies {
             read_quorum: replaced.read_quorum,
             copies: all_copies
-                .filter(|(volume, copy)| replaced.counts(volume, copy))
+                .filter(|(volume, copy)| replaced.is_relevant_copy(volume, copy))
                 .collect(),
         }
     }
@@ -188,7 +188,8 @@ impl PersistedState {
     pub fn unsaved_clusters(&self) -> impl Iterator<Item = &ReplacedCluster> {
         let replaced = self.replaced.iter();
         replaced.filter(|replaced| {
-            replaced.secured.is_none() || !self.copies_of(replaced).sources().is_empty()
+            replaced.secured.is_none()
+                || !self.copies_of(replaced).safety_backup_sources().is_empty()
         })
     }
 }

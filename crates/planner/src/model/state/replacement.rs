@@ -72,14 +72,14 @@ impl fmt::Display for ReplaceCause {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplaceOptions {
     /// Where the new member may be placed.
-    pub place: NewPlace,
+    pub place: ReplaceLocation,
     /// Whether the old member leaves before the new one has joined.
     pub force: bool,
 }
 
 /// Where a new member may be placed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum NewPlace {
+pub enum ReplaceLocation {
     /// On another agent, or in place if no other agent is suitable.
     #[default]
     Any,
@@ -182,7 +182,7 @@ impl Replacement {
     }
 
     /// Why the last replacement was given up.
-    pub fn given_up(&self) -> Option<&String> {
+    pub fn given_up_reason(&self) -> Option<&String> {
         match self {
             Replacement::GivenUp(why) => Some(why),
             _ => None,

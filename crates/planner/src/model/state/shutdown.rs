@@ -38,11 +38,11 @@ impl Cluster {
 
     /// Returns the operator's stop of the cluster if it is in the stage `Stopped`, in which no
     /// member may run.
-    pub fn stopped(&self) -> Option<&Shutdown> {
-        self.shutdown_at(ShutdownStage::Stopped)
+    pub fn shutdown_if_stopped(&self) -> Option<&Shutdown> {
+        self.shutdown_in_stage(ShutdownStage::Stopped)
     }
 
-    pub fn shutdown_at(&self, stage: ShutdownStage) -> Option<&Shutdown> {
+    pub fn shutdown_in_stage(&self, stage: ShutdownStage) -> Option<&Shutdown> {
         self.shutdown().filter(|shutdown| shutdown.stage == stage)
     }
 }
@@ -50,7 +50,7 @@ impl Cluster {
 impl PersistedState {
     /// Whether an operator has stopped the cluster, and has not uninstalled the service since.
     pub fn is_stopped(&self) -> bool {
-        self.cluster.stopped().is_some() && self.uninstall.is_none()
+        self.cluster.shutdown_if_stopped().is_some() && self.uninstall.is_none()
     }
 
     pub(crate) fn shutdown_mut(&mut self) -> &mut Option<Shutdown> {

@@ -137,7 +137,7 @@ impl Slot {
     }
 
     /// Gives a slot without a volume a new reservation.
-    pub(crate) fn assign(&mut self, placement: Placement) {
+    pub(crate) fn assign_reservation(&mut self, placement: Placement) {
         self.next_generation();
         self.destination = None;
         self.volume = Some(Volume::new(self.pod(), placement));
@@ -145,7 +145,7 @@ impl Slot {
 
     /// Gives the slot a volume that its pod has left earlier, and returns the volume that the slot
     /// had until now.
-    pub(crate) fn reassign(&mut self, mut volume: Volume) -> Option<Volume> {
+    pub(crate) fn reassign_volume(&mut self, mut volume: Volume) -> Option<Volume> {
         self.destination = None;
         self.superseded.extend(volume.former_members());
         volume.enter_slot();
@@ -156,7 +156,7 @@ impl Slot {
     }
 
     /// Takes the volume out of the slot.
-    pub(crate) fn vacate(&mut self) -> Option<Volume> {
+    pub(crate) fn take_volume(&mut self) -> Option<Volume> {
         let volume = self.volume.take()?;
         self.next_generation();
         Some(volume)
@@ -164,13 +164,16 @@ impl Slot {
 
     /// Returns the flags that are recorded for the slot's reservation, or the defaults if it has no
     /// reservation.
-    pub fn notes(&self) -> PlaceNotes {
+    pub fn reservation_flags(&self) -> PlaceNotes {
         self.placement().map(|it| it.notes).unwrap_or_default()
     }
 
     /// Updates the flags of the slot's reservation with a closure. Does nothing if the slot has no
     /// reservation.
-    pub(crate) fn note(&mut self, update: impl FnOnce(&mut PlaceNotes)) {
+    pub(crate) fn update_reservation_flags(
+        &mut self,
+        update: impl FnOnce(&mut PlaceNotes),
+    ) {
         if let Some(placement) = self.placement_mut() {
             update(&mut placement.notes);
         }

@@ -75,13 +75,13 @@ impl Volume {
         why: &str,
     ) -> Self {
         let mut volume = Volume::new(pod, placement);
-        volume.leave(Departure::new(since, why, BTreeSet::new(), true));
+        volume.record_departure(Departure::new(since, why, BTreeSet::new(), true));
         volume
     }
 
     /// Marks the volume as retained until an operator releases it.
     #[must_use]
-    pub fn for_operator(mut self) -> Self {
+    pub fn retained_for_operator(mut self) -> Self {
         self.retain_for_operator();
         self
     }
@@ -133,7 +133,7 @@ editable!(Slot {
 
 impl Slot {
     /// Returns the flags of the slot's reservation. Panics if the slot has no reservation.
-    pub fn edit_notes(&mut self) -> &mut PlaceNotes {
+    pub fn edit_reservation_flags(&mut self) -> &mut PlaceNotes {
         &mut self.edit_placement().notes
     }
 
@@ -278,7 +278,10 @@ impl Cluster {
 
     /// Creates the state in which the initial members of `attempt` were chosen before `restore` was
     /// requested, and so lack its data.
-    pub fn outdated(restore: Restore, attempt: Incarnation) -> Self {
+    pub fn switching_with_outdated_members(
+        restore: Restore,
+        attempt: Incarnation,
+    ) -> Self {
         let (restores, step) = (restore.number, Switch::Outdated(attempt));
         let state = ClusterState::Switching { restore, step };
         Cluster {

@@ -8,7 +8,7 @@ use super::cluster::{ClusterIdentity, ClusterState, Switch};
 use super::{
     Cluster, Custody, Failures, Listing, Maintenance, PersistedState, Placement,
     PlacementStage, Replacement, ResizeStage, Restore, RestoreStage, Slot, Stage, Volume,
-    back_off,
+    backoff_delay,
 };
 use crate::model::time::Timestamp;
 
@@ -43,7 +43,7 @@ impl PersistedState {
                 *time = now.minus(Duration::from_millis(not_earlier));
             }
             Past => {}
-            Deadline => *time = (*time).min(now.plus(back_off(u32::MAX))),
+            Deadline => *time = (*time).min(now.plus(backoff_delay(u32::MAX))),
         });
     }
 

@@ -66,11 +66,11 @@ pub(crate) enum ClusterInput {
 /// Who asks for a restore or reseed, and with which flags.
 #[derive(Clone, Debug)]
 pub(crate) struct RestoreRequest {
-    pub(crate) by: Initiator,
-    pub(crate) since: Timestamp,
+    pub(crate) initiator: Initiator,
+    pub(crate) requested_at: Timestamp,
     /// The slots whose hosts the operator has declared to be off.
     pub(crate) fenced: Vec<SlotId>,
-    pub(crate) deletes_old: bool,
+    pub(crate) deletes_old_data: bool,
     /// Whether the restore may proceed without first saving the current data.
     pub(crate) without_saving: bool,
 }
@@ -79,10 +79,10 @@ impl RestoreRequest {
     /// Creates a request with no flags set.
     pub(crate) fn new(by: Initiator, since: Timestamp) -> Self {
         RestoreRequest {
-            by,
-            since,
+            initiator: by,
+            requested_at: since,
             fenced: Vec::new(),
-            deletes_old: false,
+            deletes_old_data: false,
             without_saving: false,
         }
     }
@@ -98,11 +98,11 @@ impl RestoreRequest {
     ) -> Restore {
         Restore {
             what: description,
-            by: self.by,
-            since: self.since,
+            by: self.initiator,
+            since: self.requested_at,
             number,
             stage,
-            deletes_old: self.deletes_old,
+            deletes_old: self.deletes_old_data,
             without_saving: self.without_saving,
             is_saved: interrupted.is_some_and(|interrupted| interrupted.is_saved),
             fenced: self.fenced,
@@ -158,14 +158,14 @@ impl ClusterState {
                 ),
                 step: Switch::Stopped,
             },
-            (Bootstrapping(cluster), Input::Quorum) => running(cluster, None),
+            (Bootstrapping(cluster), Input::Quorum) => formed_state(cluster, None),
             (Bootstrapping(attempt), Input::Abandon(why)) => {
                 AbandoningBootstrap { attempt, why }
             }
             (AbandoningBootstrap { .. }, Input::AllStopped) => Absent,
 
             (Joining { cluster, restore }, Input::AllJoined) => {
-                running(cluster, Some(restore.at(RestoreStage::Complete)))
+                formed_state(cluster, Some(restore.with_stage(RestoreStage::Complete)))
             }
             (
                 Joining { cluster, .. },
@@ -182,7 +182,7 @@ impl ClusterState {
     }
 }
 
-fn running(cluster: Incarnation, restore: Option<Restore>) -> ClusterState {
+fn formed_state(cluster: Incarnation, restore: Option<Restore>) -> ClusterState {
     let identity = ClusterIdentity::Known(cluster);
     ClusterState::Formed { identity, restore }
 }
@@ -209,7 +209,7 @@ fn next_from_formed(
             // A pending restore fails, since it was requested only because there was no quorum.
             let why = "the cluster has regained its quorum".to_owned();
             match staged_restore {
-                Some(staged_restore) => Some(staged_restore.failed(why)),
+                Some(staged_restore) => Some(staged_restore.into_failed(why)),
                 None => restore,
             }
         }
@@ -217,11 +217,13 @@ fn next_from_formed(
             Some(request.into_restore(number, backup, RestoreStage::Checking(None), None))
         }
         (Input::RequestReseed(name, member, request), _) => {
-            Some(reseed(name, member, request, number, None))
+            Some(new_reseed(name, member, request, number, None))
         }
-        (Input::SourceChecked(source), _) => Some(staged_restore?.checked(source)?),
+        (Input::SourceChecked(source), _) => {
+            Some(staged_restore?.with_checked_source(source)?)
+        }
         (Input::SourceRejected(why), _) => {
-            match (staged_restore?.rejected(why)?, &identity) {
+            match (staged_restore?.reject_source(why)?, &identity) {
                 ((restore, true), Known(cluster)) => {
                     let cluster = cluster.clone();
                     return Some(ClusterState::Joining { cluster, restore });
@@ -230,7 +232,7 @@ fn next_from_formed(
             }
         }
         (Input::CheckAgain, _) => Some(staged_restore?.check_again()?),
-        (Input::Fail(why), _) => Some(staged_restore?.failed(why)),
+        (Input::Fail(why), _) => Some(staged_restore?.into_failed(why)),
         (Input::Cancel, _) => None,
         (Input::StopMembers, _) => return stop_members(identity, staged_restore?),
         _ => return None,
@@ -259,7 +261,7 @@ fn next_from_switching(
         // The outdated members have formed a cluster after all. Clients may have written to it, so
         // it is replaced with the same precautions as any other cluster.
         (Input::Quorum, Outdated(cluster)) => {
-            return Some(running(cluster, Some(restore)));
+            return Some(formed_state(cluster, Some(restore)));
         }
         (Input::Abandon(why), Starting(attempt) | Outdated(attempt)) => {
             let identity = ClusterIdentity::Known(attempt);
@@ -272,7 +274,7 @@ fn next_from_switching(
         (Input::Resume(why), Stopping { identity, .. }) => {
             let restore = Some(Restore {
                 rollback_sources: Vec::new(),
-                ..restore.failed(why)
+                ..restore.into_failed(why)
             });
             return Some(ClusterState::Formed { identity, restore });
         }
@@ -285,19 +287,21 @@ fn next_from_switching(
             let stage = RestoreStage::Checking(overtaken.map(Box::new));
             (
                 request.into_restore(number, backup, stage, Some(&restore)),
-                step.outdated(),
+                step.after_source_change(),
             )
         }
         (Input::RequestReseed(name, member, request), Stopped)
             if restore.has_failed() =>
         {
             (
-                reseed(name, member, request, number, Some(&restore)),
+                new_reseed(name, member, request, number, Some(&restore)),
                 Stopped,
             )
         }
-        (Input::SourceChecked(source), step) => (restore.checked(source)?, step),
-        (Input::SourceRejected(why), step) => match (restore.rejected(why)?, step) {
+        (Input::SourceChecked(source), step) => {
+            (restore.with_checked_source(source)?, step)
+        }
+        (Input::SourceRejected(why), step) => match (restore.reject_source(why)?, step) {
             ((restore, true), Outdated(attempt)) => (restore, Starting(attempt)),
             ((restore, _), step) => (restore, step),
         },
@@ -305,14 +309,16 @@ fn next_from_switching(
             (restore.check_again()?, Outdated(attempt))
         }
         (Input::Fail(why), step) if restore.is_under_way() => {
-            (restore.failed(why), step.outdated())
+            (restore.into_failed(why), step.after_source_change())
         }
-        (Input::ChangeSource(member), step) => {
-            (restore.with_member(member)?, step.outdated())
-        }
-        (Input::RollBack(member, why), step) => {
-            (restore.rolled_back(member, &why), step.outdated())
-        }
+        (Input::ChangeSource(member), step) => (
+            restore.with_source_member(member)?,
+            step.after_source_change(),
+        ),
+        (Input::RollBack(member, why), step) => (
+            restore.into_rollback(member, &why),
+            step.after_source_change(),
+        ),
         _ => return None,
     };
     Some(ClusterState::Switching { restore, step })
@@ -327,7 +333,7 @@ fn stop_members(identity: ClusterIdentity, restore: Restore) -> Option<ClusterSt
     Some(ClusterState::Switching { restore, step })
 }
 
-fn reseed(
+fn new_reseed(
     name: SlotName,
     member: MemberData,
     request: RestoreRequest,
@@ -341,7 +347,7 @@ fn reseed(
 impl Switch {
     /// Returns the step after the restore's source has changed. Members that are already starting
     /// have the earlier source's data, so `Starting` becomes `Outdated`.
-    fn outdated(self) -> Switch {
+    fn after_source_change(self) -> Switch {
         match self {
             Switch::Starting(attempt) => Switch::Outdated(attempt),
             step => step,
@@ -352,31 +358,31 @@ impl Switch {
 /// The transitions of a restore's stage. A method returns `None` if it does not apply in the
 /// current stage.
 impl Restore {
-    fn at(self, stage: RestoreStage) -> Restore {
+    fn with_stage(self, stage: RestoreStage) -> Restore {
         Restore { stage, ..self }
     }
 
-    fn failed(self, why: String) -> Restore {
-        self.at(RestoreStage::Failed(why))
+    fn into_failed(self, why: String) -> Restore {
+        self.with_stage(RestoreStage::Failed(why))
     }
 
-    fn checked(mut self, source: RestoreSource) -> Option<Restore> {
+    fn with_checked_source(mut self, source: RestoreSource) -> Option<Restore> {
         if !self.awaits_check() {
             return None;
         }
         if let RestoreSource::Backup { id, .. } = &source {
             self.what = format!("backup {id}");
         }
-        Some(self.at(RestoreStage::Restoring(source)))
+        Some(self.with_stage(RestoreStage::Restoring(source)))
     }
 
     /// Handles the rejection of the requested backup. Returns the restore that remains, which is
     /// the interrupted earlier restore if there is one, and whether the current members were
     /// started with that restore's data.
-    fn rejected(self, why: String) -> Option<(Restore, bool)> {
+    fn reject_source(self, why: String) -> Option<(Restore, bool)> {
         let error = self.not_restored(&why);
         match self.stage {
-            RestoreStage::Checking(None) => Some((self.failed(why), false)),
+            RestoreStage::Checking(None) => Some((self.into_failed(why), false)),
             RestoreStage::Checking(Some(mut overtaken)) => {
                 overtaken.restore.error = Some(error);
                 Some((overtaken.restore, overtaken.has_started))
@@ -390,24 +396,24 @@ impl Restore {
             return None;
         };
         self.what = self.unchecked.take().unwrap_or_default();
-        Some(self.at(RestoreStage::Checking(None)))
+        Some(self.with_stage(RestoreStage::Checking(None)))
     }
 
-    fn with_member(self, member: MemberData) -> Option<Restore> {
+    fn with_source_member(self, member: MemberData) -> Option<Restore> {
         let source = match self.source()? {
             RestoreSource::Reseed(_) => RestoreSource::Reseed(member),
             RestoreSource::Rollback(_) => RestoreSource::Rollback(member),
             RestoreSource::Backup { .. } => return None,
         };
-        Some(self.at(RestoreStage::Restoring(source)))
+        Some(self.with_stage(RestoreStage::Restoring(source)))
     }
 
-    fn rolled_back(mut self, member: MemberData, why: &str) -> Restore {
+    fn into_rollback(mut self, member: MemberData, why: &str) -> Restore {
         if !self.is_rollback() {
             self.error = Some(self.not_restored(why));
             self.what = "the data from before".to_owned();
         }
-        self.at(RestoreStage::Restoring(RestoreSource::Rollback(member)))
+        self.with_stage(RestoreStage::Restoring(RestoreSource::Rollback(member)))
     }
 }
 

@@ -140,7 +140,7 @@ pub(crate) enum UpdateInput<'a> {
 /// The details of a restart that gives a member a new configuration.
 #[derive(Debug)]
 pub(crate) struct UpdateRestart {
-    pub(crate) at: Timestamp,
+    pub(crate) started_at: Timestamp,
     pub(crate) launch_config: LaunchConfig,
     /// The resources that a rollback returns to. `None` if the update does not change the
     /// resources.
@@ -170,7 +170,7 @@ impl PersistedState {
 
 impl Slot {
     /// Returns the slot's update in progress, if any.
-    pub fn updating(&self) -> Option<&UpdateAttempt> {
+    pub fn update_attempt(&self) -> Option<&UpdateAttempt> {
         match &self.update {
             Update::Idle => None,
             Update::Restarting(attempt) | Update::Moving(attempt) => Some(attempt),
@@ -189,7 +189,7 @@ impl Slot {
     }
 
     pub(crate) fn update_stage(&self, target: &TargetId) -> UpdateStage {
-        let Some(attempt) = self.updating() else {
+        let Some(attempt) = self.update_attempt() else {
             let failure = self.update_failure().filter(|it| it.target == *target);
             return match failure.map(|failure| failure.outcome) {
                 None => UpdateStage::Idle,
@@ -235,7 +235,7 @@ impl Slot {
             // A newer target supersedes the update in progress.
             (Restart(_permit, restart), Idle | Restarting | Moving | Observing) => {
                 self.update = Update::Restarting(
-                    self.next_attempt(restart.at, restart.previous_needs),
+                    self.next_attempt(restart.started_at, restart.previous_needs),
                 );
                 self.launch_config = Some(restart.launch_config);
                 self.failures = Failures::default();
@@ -282,7 +282,7 @@ impl Slot {
     /// the attempt inherits that update's rollback configuration, so a rollback never returns to an
     /// unproven one.
     fn next_attempt(&self, since: Timestamp, needs: Option<Needs>) -> UpdateAttempt {
-        let (previous_config, previous_needs) = match self.updating() {
+        let (previous_config, previous_needs) = match self.update_attempt() {
             Some(unproven) => {
                 (&unproven.previous_config, unproven.previous_needs.or(needs))
             }

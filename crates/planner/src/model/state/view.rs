@@ -34,7 +34,7 @@ impl PersistedState {
     }
 
     /// The agents that placement avoids, because a reservation failed there recently.
-    pub fn avoided(&self) -> &BTreeMap<AgentId, AvoidedAgent> {
+    pub fn avoided_agents(&self) -> &BTreeMap<AgentId, AvoidedAgent> {
         &self.avoided
     }
 
@@ -55,7 +55,7 @@ impl PersistedState {
     }
 
     /// The newest snapshot that was taken before an etcd upgrade.
-    pub fn snapshot(&self) -> Option<&SnapshotTaken> {
+    pub fn pre_upgrade_snapshot(&self) -> Option<&SnapshotTaken> {
         self.snapshot.as_ref()
     }
 
@@ -67,12 +67,12 @@ impl PersistedState {
 
     /// The clusters that restores have replaced and whose data is still on the slots' volumes,
     /// oldest first.
-    pub fn replaced(&self) -> &[ReplacedCluster] {
+    pub fn replaced_clusters(&self) -> &[ReplacedCluster] {
         &self.replaced
     }
 
     /// The state of the CAs and of their rotation.
-    pub fn authority(&self) -> &Authority {
+    pub fn ca_state(&self) -> &Authority {
         &self.authority
     }
 
@@ -98,20 +98,20 @@ impl PersistedState {
     }
 
     /// When a scheduler without persisted state took over the running service.
-    pub fn adopted(&self) -> Option<Timestamp> {
+    pub fn adopted_at(&self) -> Option<Timestamp> {
         self.adopted
     }
 
     /// The framework ID in the labels of the reservations, if it differs from the current framework
     /// ID. Mesos identifies a reservation by its labels, so operations have to keep using the old
     /// ID.
-    pub fn reserved_as(&self) -> Option<&FrameworkId> {
+    pub fn reservation_framework_id(&self) -> Option<&FrameworkId> {
         self.reserved_as.as_ref()
     }
 
     /// The leftover reservations of an earlier service that have been shown to operators. If
     /// `service.new_cluster` is set, they are released before the new service starts.
-    pub fn shown_as_left(&self) -> &BTreeSet<ReservationId> {
+    pub fn reported_leftover_reservations(&self) -> &BTreeSet<ReservationId> {
         &self.shown_as_left
     }
 
@@ -123,7 +123,7 @@ impl PersistedState {
 
     /// The members that were added to etcd by hand. They are persisted because an etcd that starts
     /// without a quorum would not list them again.
-    pub fn unmanaged(&self) -> &[UnmanagedMember] {
+    pub fn unmanaged_members(&self) -> &[UnmanagedMember] {
         &self.unmanaged
     }
 
@@ -203,7 +203,7 @@ impl PersistedState {
     }
 
     /// The slots whose hosts an operator has declared to be off for the current restore.
-    pub(crate) fn fenced(&self) -> Vec<SlotName> {
+    pub(crate) fn fenced_slots(&self) -> Vec<SlotName> {
         let ids = self
             .restore()
             .into_iter()
@@ -227,7 +227,7 @@ impl PersistedState {
 
     /// The ID of the formed cluster. `None` if no cluster has formed, or if it is still being
     /// adopted.
-    pub fn known_cluster(&self) -> Option<ClusterId> {
+    pub fn formed_cluster_id(&self) -> Option<ClusterId> {
         if self.cluster.is_formed() {
             self.cluster.id()
         } else {

@@ -99,7 +99,7 @@ impl Volume {
 
     /// Creates the record of a volume that Mesos lists but the persisted state does not know. Its
     /// contents count as unread.
-    pub(crate) fn found(pod: PodIndex, placement: Placement) -> Self {
+    pub(crate) fn discovered(pod: PodIndex, placement: Placement) -> Self {
         let mut volume = Volume::new(pod, placement);
         volume.mark_unread();
         volume
@@ -207,7 +207,7 @@ impl Volume {
 
     /// Records that the slot has given up the volume. The pod retains the volume only if a voter
     /// has used it, because a member without a vote has acknowledged no write.
-    pub(crate) fn leave(&mut self, departure: Departure) {
+    pub(crate) fn record_departure(&mut self, departure: Departure) {
         self.placement.notes = PlaceNotes::default();
         self.owner = if departure.had_voter {
             Owner::Pod(departure, Retention::UntilReplaced)

@@ -23,7 +23,7 @@ pub enum VolumeFault {
 }
 
 impl VolumeFault {
-    pub(crate) fn of(refusal: &Refusal, fault: Option<Fault>) -> Option<Self> {
+    pub(crate) fn from_refusal(refusal: &Refusal, fault: Option<Fault>) -> Option<Self> {
         Some(match refusal {
             Refusal::DataMissing { .. } => VolumeFault::Missing,
             Refusal::DataBehind { .. } | Refusal::DataDamaged { .. } => {
@@ -69,7 +69,7 @@ impl PersistedState {
     pub(crate) fn may_have_data(&self, pod: SlotName) -> bool {
         let slot = self.slots.get(pod);
         slot.is_some_and(|slot| {
-            slot.membership.enrolled().is_some() && !slot.notes().host_gone
+            slot.membership.enrolled().is_some() && !slot.reservation_flags().host_gone
         }) && self.volume_fault(pod).is_none()
     }
 }

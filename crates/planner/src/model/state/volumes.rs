@@ -14,7 +14,7 @@ use crate::model::offer::ReservationId;
 impl Slot {
     /// The ID of the cluster whose data an adoption found on this slot's volume.
     pub(crate) fn found_cluster_id(&self) -> Option<ClusterId> {
-        Some(self.notes().holds?.cluster_id)
+        Some(self.reservation_flags().holds?.cluster_id)
     }
 }
 
@@ -44,7 +44,7 @@ impl PersistedState {
         self.volume_of(name).map(Volume::id)
     }
 
-    pub fn slot_with(&self, id: &ReservationId) -> Option<SlotName> {
+    pub fn slot_with_reservation(&self, id: &ReservationId) -> Option<SlotName> {
         self.slots
             .names()
             .find(|name| self.reservation_of(*name) == Some(id))
@@ -52,8 +52,11 @@ impl PersistedState {
 
     /// Returns the slot that owns the reservation, but only while an adoption keeps etcd from
     /// starting there in order to compare the volumes' data.
-    pub(crate) fn compared_slot_with(&self, id: &ReservationId) -> Option<SlotName> {
-        self.slot_with(id)
+    pub(crate) fn compared_slot_with_reservation(
+        &self,
+        id: &ReservationId,
+    ) -> Option<SlotName> {
+        self.slot_with_reservation(id)
             .filter(|name| self.slots[*name].is_being_compared())
     }
 
@@ -68,7 +71,7 @@ impl PersistedState {
     /// The retained volumes that an operator may release. Empty after a loss of the persisted state
     /// until a quorum has reported the member list, because until then any of them may hold a
     /// voter's data.
-    pub(crate) fn kept_for_operator(&self) -> impl Iterator<Item = &Volume> {
+    pub(crate) fn volumes_retained_for_operator(&self) -> impl Iterator<Item = &Volume> {
         let left = self.left_volumes.iter();
         left.filter(|volume| {
             volume.awaits_operator() && !self.cluster.is_identity_unknown()
@@ -122,12 +125,12 @@ impl PersistedState {
         // copy.
         for copy in &mut volume.contents.copies {
             if volume.contents.listing == Listing::Known
-                && Some(copy.cluster_id) == self.known_cluster()
+                && Some(copy.cluster_id) == self.formed_cluster_id()
             {
                 copy.custody = Custody::Superseded(Successor::Voters);
             }
         }
-        volume.leave(departure);
+        volume.record_departure(departure);
         self.left_volumes.push_mut(volume)
     }
 

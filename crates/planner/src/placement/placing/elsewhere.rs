@@ -57,7 +57,7 @@ fn with_any_candidate(
     check: impl Fn(&Target) -> Result<(), Refusals>,
 ) -> Result<(), Refusals> {
     let mut first_refusals = None;
-    for target in fallback::candidates(draft.model, &draft.state, pod) {
+    for target in fallback::candidate_settings(draft.model, &draft.state, pod) {
         match check(&target) {
             Ok(()) => return Ok(()),
             Err(refusals) => first_refusals = first_refusals.or(Some(refusals)),

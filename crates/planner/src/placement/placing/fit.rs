@@ -142,7 +142,7 @@ pub(crate) fn misfits(model: &Model, totals: &AgentTotals) -> Vec<Misfit> {
 
 /// Returns why the agent of a member's reservation is too small for the target's resources, or
 /// `None` if it is large enough or unknown.
-pub(crate) fn on_own_agent(
+pub(crate) fn own_agent_misfit(
     model: &Model,
     totals: &AgentTotals,
     pod: SlotName,

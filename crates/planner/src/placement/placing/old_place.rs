@@ -40,7 +40,12 @@ pub(super) fn take_again(draft: &mut Draft<'_>, index: SlotName) -> bool {
         old.pod().slot() == index
             && !old.is_given_up()
             && knows_data(old)
-            && fallback::accepts(draft.model, &draft.state, index, old.placement())
+            && fallback::accepts_reservation(
+                draft.model,
+                &draft.state,
+                index,
+                old.placement(),
+            )
             && is_free(&old.placement().agent_id)
             && is_shown(old.placement())
     });
@@ -56,7 +61,7 @@ pub(super) fn take_again(draft: &mut Draft<'_>, index: SlotName) -> bool {
         return false;
     }
     for old in draft.state.take_left_volumes(|old| *old.id() == id) {
-        draft.slot_mut(index).reassign(old);
+        draft.slot_mut(index).reassign_volume(old);
     }
     let seen = VolumeSeen {
         present: true,

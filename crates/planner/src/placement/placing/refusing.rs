@@ -64,7 +64,7 @@ impl<'a> Rules<'a> {
 
     /// Whether an operator has drained the agent lately. No place has failed there then.
     pub(super) fn was_drained(&self, offer: &Offer) -> bool {
-        let avoided = self.state.avoided().get(&offer.agent_id);
+        let avoided = self.state.avoided_agents().get(&offer.agent_id);
         avoided.is_some_and(|it| {
             it.failures == 0 && self.now.since(it.until) < AVOIDED_IS_FORGOTTEN_AFTER
         })
@@ -112,7 +112,7 @@ impl<'a> Rules<'a> {
         };
         agents.values().any(|agent| {
             is_wanted(Spot::from(agent))
-                && !self.state.avoided().contains_key(&agent.id)
+                && !self.state.avoided_agents().contains_key(&agent.id)
                 && obstacle(self.model, self.state, agent, self.others, self.now)
                     .is_none()
         })
@@ -141,7 +141,7 @@ impl<'a> Rules<'a> {
         let region = (!in_region).then(|| OfferRefusal::Region {
             wanted: self.target.region.clone(),
         });
-        let avoided = self.state.avoided().get(&offer.agent_id);
+        let avoided = self.state.avoided_agents().get(&offer.agent_id);
         let has_failed = avoided.is_some_and(|avoided| avoided.until > self.now);
         let is_avoided = has_failed || self.was_drained(offer) && self.awaits_another();
         let avoided = is_avoided.then_some(OfferRefusal::Avoided);
@@ -166,7 +166,7 @@ impl<'a> Rules<'a> {
     }
 
     fn address_refusal(&self, offer: &Offer) -> Option<OfferRefusal> {
-        if let Some(Err(_)) = address::configured(&offer.attributes) {
+        if let Some(Err(_)) = address::configured_address(&offer.attributes) {
             return Some(OfferRefusal::InvalidAddress);
         }
         let mut places = self
@@ -222,7 +222,7 @@ impl<'a> Rules<'a> {
                 .domain
                 .map(|domain| format!("it is in {}", domain.region)),
             OfferRefusal::Avoided => {
-                let avoided = self.state.avoided().get(&offer.agent_id)?;
+                let avoided = self.state.avoided_agents().get(&offer.agent_id)?;
                 Some(avoided.why.clone())
             }
             OfferRefusal::Cpus { .. } => Some(format!("{} offered", free.cpus)),
@@ -238,9 +238,11 @@ impl<'a> Rules<'a> {
                 Some(cause.to_string())
             }
             OfferRefusal::SharedAddress => Some(offer.address.clone()),
-            OfferRefusal::InvalidAddress => {
-                Some(address::configured(&offer.attributes)?.err()?.to_owned())
-            }
+            OfferRefusal::InvalidAddress => Some(
+                address::configured_address(&offer.attributes)?
+                    .err()?
+                    .to_owned(),
+            ),
             OfferRefusal::Taken | OfferRefusal::NotChosen { .. } => None,
         }
     }

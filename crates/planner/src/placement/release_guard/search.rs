@@ -19,11 +19,11 @@ use crate::model::time::Timestamp;
 
 const CLUSTER: ClusterId = ClusterId(1);
 const NEXT_CLUSTER: ClusterId = ClusterId(2);
-const UPLOADS: usize = 2;
+const MAX_UPLOADS: usize = 2;
 
 #[derive(Clone)]
 struct State {
-    table: PersistedState,
+    persisted: PersistedState,
     /// The number of the source volume of each upload so far. An upload's index in this list serves
     /// as both its secret and its backup ID.
     uploads: Vec<usize>,
@@ -47,7 +47,7 @@ enum Fault {
     Fenced,
 }
 
-const LAST: usize = 2;
+const FAULTY_VOLUME: usize = 2;
 
 #[derive(Clone, Copy, Debug)]
 struct Scenario {
@@ -65,27 +65,30 @@ enum InjectedBug {
     TermIsIgnored,
 }
 
-fn volume(number: usize) -> ReservationId {
+fn volume_id(number: usize) -> ReservationId {
     ReservationId(number.to_string())
 }
 
 impl State {
     fn copy(&self, number: usize) -> Option<&DataCopy> {
-        self.table
-            .volume(&volume(number))?
+        self.persisted
+            .volume(&volume_id(number))?
             .contents()
             .copies
             .first()
     }
 
     fn is_in_slot(&self, number: usize) -> bool {
-        self.table.slot_with(&volume(number)).is_some()
+        self.persisted
+            .slot_with_reservation(&volume_id(number))
+            .is_some()
     }
 
-    fn sources(&self) -> Vec<usize> {
-        let replaced = self.table.replaced().iter();
-        let sources =
-            replaced.flat_map(|replaced| self.table.copies_of(replaced).sources());
+    fn source_volumes(&self) -> Vec<usize> {
+        let replaced = self.persisted.replaced_clusters().iter();
+        let sources = replaced.flat_map(|replaced| {
+            self.persisted.copies_of(replaced).safety_backup_sources()
+        });
         let in_slots = sources.filter(|(volume, _)| *volume.owner() == Owner::Slot);
         in_slots
             .map(|(volume, _)| usize::from(volume.pod().0))
@@ -97,25 +100,25 @@ impl State {
             id: secret.to_owned(),
             is_database_only: false,
         };
-        self.table.end_upload(secret, Ok(backup), Timestamp(0));
+        self.persisted.end_upload(secret, Ok(backup), Timestamp(0));
     }
 
     /// Returns, for each volume, whether the release guard permits deleting its copy or, if its pod
     /// has left, destroying the volume.
     fn permits(&self) -> [bool; 3] {
-        let ids = self.table.backups_of_copies();
+        let ids = self.persisted.backups_of_copies();
         let checks =
             ids.map(|id| (id.clone(), BackupCheck::Restorable(Storage::Durable)));
         let known_backups =
-            KnownBackups::proved(&[0, 1, 2].map(volume), checks.collect());
+            KnownBackups::with_valid_proof(&[0, 1, 2].map(volume_id), checks.collect());
         let catalog = Backups {
-            known: &known_backups,
+            known_backups: &known_backups,
             now: Timestamp(2),
             spare: None,
         };
-        let voters = Voters::of(&self.table, true);
+        let voters = Voters::of(&self.persisted, true);
         [0, 1, 2].map(|number| {
-            let stored_volume = self.table.volume(&volume(number));
+            let stored_volume = self.persisted.volume(&volume_id(number));
             let subject = if self.is_in_slot(number) {
                 stored_volume
                     .zip(self.copy(number))
@@ -128,22 +131,25 @@ impl State {
     }
 
     /// Moves the pod of the last volume to another agent, and ends its claim to that volume.
-    fn leave_last(&mut self) {
-        let slot = self.table.slots_mut().get_mut(PodIndex(LAST as u16).slot());
-        if let Some(volume) = slot.and_then(Slot::vacate) {
+    fn leave_faulty_volume(&mut self) {
+        let slot = self
+            .persisted
+            .slots_mut()
+            .get_mut(PodIndex(FAULTY_VOLUME as u16).slot());
+        if let Some(volume) = slot.and_then(Slot::take_volume) {
             let departure = Departure::new(Timestamp(0), "", Default::default(), true);
-            self.table.leave_volume(volume, departure).disown(None);
+            self.persisted.leave_volume(volume, departure).disown(None);
         }
     }
 }
 
 impl Scenario {
-    fn has(self, volume: usize, fault: Fault) -> bool {
-        volume == LAST && self.fault == fault
+    fn has_fault(self, volume: usize, fault: Fault) -> bool {
+        volume == FAULTY_VOLUME && self.fault == fault
     }
 
     fn reported_copy(self, volume: usize) -> KeptData {
-        let lacks_wal = self.has(volume, Fault::LacksWal);
+        let lacks_wal = self.has_fault(volume, Fault::LacksWal);
         // The oldest log belongs to a deposed leader, and has many entries that were never
         // committed.
         let (term, index) = match self.committed[volume] {
@@ -174,14 +180,14 @@ impl Scenario {
         let mut expected_copies = Vec::new();
         for number in 0..3 {
             let mut slot = Slot::default();
-            slot.assign(Placement::sample(&volume(number).0));
+            slot.assign_reservation(Placement::sample(&volume_id(number).0));
             persisted_state
                 .slots_mut()
                 .insert(PodIndex(number as u16), slot);
-            if !self.has(number, Fault::Fenced) {
-                let is_corrupt = self.has(number, Fault::Corrupt);
+            if !self.has_fault(number, Fault::Fenced) {
+                let is_corrupt = self.has_fault(number, Fault::Corrupt);
                 expected_copies.push((
-                    volume(number),
+                    volume_id(number),
                     Origin {
                         is_voter: true,
                         is_corrupt,
@@ -189,12 +195,12 @@ impl Scenario {
                     },
                 ));
             } else if bug != InjectedBug::FencedVolumeIsNotUnread {
-                persisted_state.change_volume(&volume(number), Volume::mark_unread);
+                persisted_state.change_volume(&volume_id(number), Volume::mark_unread);
             }
         }
         persisted_state.record_stop(ReplacedCluster::new(CLUSTER, 3), &expected_copies);
         State {
-            table: persisted_state,
+            persisted: persisted_state,
             uploads: Vec::new(),
             saved: [false; 3],
             discarded: [false; 3],
@@ -206,9 +212,11 @@ impl Scenario {
             secret: state.uploads.len().to_string(),
             since: Timestamp(0),
         };
-        state
-            .table
-            .begin_upload(&volume(source), self.reported_copy(source), upload);
+        state.persisted.begin_upload(
+            &volume_id(source),
+            self.reported_copy(source),
+            upload,
+        );
         state.uploads.push(source);
     }
 
@@ -218,29 +226,29 @@ impl Scenario {
             |change: &dyn Fn(&mut State)| change(successors.push_mut(state.clone()));
         for number in (0..3).filter(|number| state.is_in_slot(*number)) {
             add(&|next| {
-                next.table.record_set_aside(
-                    &volume(number),
+                next.persisted.record_set_aside(
+                    &volume_id(number),
                     &[self.reported_copy(number)],
                     3,
                 )
             });
             // An empty report from the fenced volume is not explored, because no bookkeeping can
             // protect a volume that an executor has found empty.
-            if !self.has(number, Fault::Fenced) {
-                add(&|next| next.table.record_set_aside(&volume(number), &[], 3));
+            if !self.has_fault(number, Fault::Fenced) {
+                add(&|next| next.persisted.record_set_aside(&volume_id(number), &[], 3));
             }
         }
-        if state.table.export().is_some() {
+        if state.persisted.export().is_some() {
             // A restart of the scheduler cancels the upload.
-            add(&|next| next.table.cancel_upload());
-        } else if state.uploads.len() < UPLOADS {
-            for source in state.sources() {
+            add(&|next| next.persisted.cancel_upload());
+        } else if state.uploads.len() < MAX_UPLOADS {
+            for source in state.source_volumes() {
                 add(&|next| self.begin_upload(next, source));
             }
         }
         for (secret, source_volume) in state.uploads.iter().enumerate() {
             add(&|next| {
-                next.table
+                next.persisted
                     .end_upload(&secret.to_string(), Err(""), Timestamp(0))
             });
             add(&|next| {
@@ -255,20 +263,21 @@ impl Scenario {
                     .to_string(),
                 );
                 if bug == InjectedBug::TermIsIgnored
-                    && let Some((end, _)) = &mut next.table.edit_replaced()[0].successor
+                    && let Some((end, _)) =
+                        &mut next.persisted.edit_replaced()[0].successor
                 {
                     end.term = 3;
                 }
             });
         }
         if self.fault == Fault::Fenced {
-            add(&State::leave_last);
-            add(&|next| next.table.skip_left_volumes(CLUSTER));
+            add(&State::leave_faulty_volume);
+            add(&|next| next.persisted.skip_left_volumes(CLUSTER));
         }
         if state.uploads.is_empty() {
             add(&|next| {
                 next.saved[0] = true;
-                next.table
+                next.persisted
                     .record_reseed(self.reported_copy(0).owner, NEXT_CLUSTER);
             });
         }
@@ -277,7 +286,7 @@ impl Scenario {
                 next.discarded = [0, 1, 2].map(|number| {
                     state.copy(number).is_some_and(|copy| copy.found.is_some())
                 });
-                next.table.discard_replaced();
+                next.persisted.discard_replaced();
             });
         }
         successors
@@ -289,7 +298,7 @@ impl Scenario {
             let is_saved = (0..3).any(|other| {
                 state.saved[other]
                     && self.committed[other] >= self.committed[deleted]
-                    && (other == deleted || !self.has(other, Fault::Corrupt))
+                    && (other == deleted || !self.has_fault(other, Fault::Corrupt))
             });
             permits[deleted] && !is_saved && !state.discarded[deleted]
         })
@@ -298,25 +307,25 @@ impl Scenario {
     /// Checks liveness: if the executors and the backup store work from `state` on, every copy in a
     /// slot is eventually released.
     fn can_release_all(self, mut state: State) -> bool {
-        state.table.cancel_upload();
+        state.persisted.cancel_upload();
         let in_slots: Vec<usize> =
             (0..3).filter(|number| state.is_in_slot(*number)).collect();
         for &number in &in_slots {
-            state.table.record_set_aside(
-                &volume(number),
+            state.persisted.record_set_aside(
+                &volume_id(number),
                 &[self.reported_copy(number)],
                 3,
             );
         }
         for _ in 0..3 {
-            if let Some(&from) = state.sources().first() {
+            if let Some(&from) = state.source_volumes().first() {
                 let secret = state.uploads.len().to_string();
                 self.begin_upload(&mut state, from);
                 state.end_upload(&secret);
             }
         }
         let permits = state.permits();
-        state.table.unsaved_clusters().count() == 0
+        state.persisted.unsaved_clusters().count() == 0
             && in_slots.iter().all(|number| permits[*number])
     }
 
@@ -324,7 +333,7 @@ impl Scenario {
     /// which only cause delay, and which backup holds a copy. It is a single number, because
     /// hashing each field is slow in an unoptimised build.
     fn fingerprint(self, state: &State) -> u64 {
-        let replaced = &state.table.replaced()[0];
+        let replaced = &state.persisted.replaced_clusters()[0];
         let mut bits = replaced
             .successor
             .as_ref()
@@ -332,14 +341,14 @@ impl Scenario {
         let mut push = |bit: bool| bits = bits << 1 | u64::from(bit);
         push(replaced.secured.is_some());
         push(replaced.skips_left_volumes);
-        push(state.is_in_slot(LAST));
+        push(state.is_in_slot(FAULTY_VOLUME));
         push(
             state
-                .table
+                .persisted
                 .volumes()
                 .any(|volume| volume.contents().is_unread()),
         );
-        push(state.table.export().is_some());
+        push(state.persisted.export().is_some());
         for number in 0..3 {
             let copy = state.copy(number);
             push(copy.is_some());
@@ -348,7 +357,7 @@ impl Scenario {
             push(copy.is_some_and(DataCopy::is_unsaved));
             push(state.saved[number]);
             push(state.discarded[number]);
-            for upload in 0..UPLOADS {
+            for upload in 0..MAX_UPLOADS {
                 push(state.uploads.get(upload) == Some(&number));
             }
         }
@@ -360,10 +369,13 @@ impl Scenario {
             (HashSet::new(), VecDeque::from([self.initial_state(bug)]));
         while let Some(state) = queue.pop_front() {
             if self.loses_an_entry(&state) {
-                return Err(format!("an entry of {self:?} is lost: {:?}", state.table));
+                return Err(format!(
+                    "an entry of {self:?} is lost: {:?}",
+                    state.persisted
+                ));
             }
             if !self.can_release_all(state.clone()) {
-                return Err(format!("a copy of {self:?} stays: {:?}", state.table));
+                return Err(format!("a copy of {self:?} stays: {:?}", state.persisted));
             }
             let successors = self.successors(&state, bug).into_iter();
             queue

@@ -10,12 +10,12 @@ use crate::model::state::{Failures, Origin, Placement, Upload, VolumeFault};
 use crate::model::time::Timestamp;
 
 const POD: PodIndex = PodIndex(1);
-const FORMER: SupersededIdentity = SupersededIdentity {
+const FORMER_MEMBER: SupersededIdentity = SupersededIdentity {
     cluster_id: ClusterId(1),
     member_id: MemberId(1),
 };
-const RESEEDED: ClusterId = ClusterId(2);
-const BACKUP: &str = "backup";
+const RESEEDED_CLUSTER: ClusterId = ClusterId(2);
+const BACKUP_ID: &str = "backup";
 
 fn copies() -> Vec<DataCopy> {
     let custodies = [
@@ -25,21 +25,21 @@ fn copies() -> Vec<DataCopy> {
             since: Timestamp(0),
         }),
         Custody::Saved(VolumeBackup {
-            id: BACKUP.to_owned(),
+            id: BACKUP_ID.to_owned(),
             is_database_only: false,
         }),
-        Custody::Superseded(Successor::Backup(BACKUP.to_owned())),
-        Custody::Superseded(Successor::Cluster(RESEEDED)),
+        Custody::Superseded(Successor::Backup(BACKUP_ID.to_owned())),
+        Custody::Superseded(Successor::Cluster(RESEEDED_CLUSTER)),
         Custody::Superseded(Successor::Voters),
         Custody::Discarded,
     ];
     let found = Some(KeptData {
-        owner: FORMER,
+        owner: FORMER_MEMBER,
         log_end: LogPosition { term: 2, index: 9 },
         lacks_wal: false,
     });
     let copy = |custody| DataCopy {
-        cluster_id: FORMER.cluster_id,
+        cluster_id: FORMER_MEMBER.cluster_id,
         found,
         custody,
         origin: Origin::default(),
@@ -48,13 +48,13 @@ fn copies() -> Vec<DataCopy> {
 }
 
 /// Returns one volume for each kind of owner.
-fn owners() -> Vec<Volume> {
-    let left_volume =
-        Volume::left_by(POD, Placement::sample("r"), Timestamp(0), "").used_by(FORMER);
+fn volume_per_owner() -> Vec<Volume> {
+    let left_volume = Volume::left_by(POD, Placement::sample("r"), Timestamp(0), "")
+        .used_by(FORMER_MEMBER);
     let mut volumes = vec![
         Volume::new(POD, Placement::sample("r")),
         left_volume.clone(),
-        left_volume.clone().for_operator(),
+        left_volume.clone().retained_for_operator(),
     ];
     for volume in [left_volume.clone(), left_volume.unused()] {
         for decision in [
@@ -88,7 +88,7 @@ fn volumes() -> Vec<Volume> {
         );
     }
     let mut volumes = Vec::new();
-    for mut volume in owners() {
+    for mut volume in volume_per_owner() {
         for listing in &listings {
             for fault in [
                 None,
@@ -110,15 +110,15 @@ fn volumes() -> Vec<Volume> {
 /// What is known about the backup at the time of a deletion.
 #[derive(Clone, Debug)]
 struct Catalog {
-    known: KnownBackups,
+    known_backups: KnownBackups,
     now: Timestamp,
-    is_proof: bool,
+    proves_backup_exists: bool,
 }
 
 impl Catalog {
     fn backups(&self) -> Backups<'_> {
         Backups {
-            known: &self.known,
+            known_backups: &self.known_backups,
             now: self.now,
             spare: None,
         }
@@ -126,9 +126,9 @@ impl Catalog {
 }
 
 fn catalogs() -> Vec<Catalog> {
-    let checks = |check| BackupChecks::from([(BACKUP.to_owned(), check)]);
+    let checks = |check| BackupChecks::from([(BACKUP_ID.to_owned(), check)]);
     let listed = |volume: &str, check| {
-        KnownBackups::proved(&[ReservationId(volume.to_owned())], checks(check))
+        KnownBackups::with_valid_proof(&[ReservationId(volume.to_owned())], checks(check))
     };
     let restorable = || BackupCheck::Restorable(Storage::Durable);
     let listed_at = Timestamp(2);
@@ -140,7 +140,7 @@ fn catalogs() -> Vec<Catalog> {
         request.since = listed_at;
     }
     let mut uploaded = listed("r", BackupCheck::Deleted);
-    uploaded.record_upload(BACKUP);
+    uploaded.record_upload(BACKUP_ID);
     let expiry = listed_at.plus(PROOF_LIFETIME);
     let rows = [
         (listed("r", restorable()), Timestamp(expiry.0 - 1), true),
@@ -162,9 +162,9 @@ fn catalogs() -> Vec<Catalog> {
         (KnownBackups::default(), listed_at, false),
     ];
     rows.map(|(known, now, is_proof)| Catalog {
-        known,
+        known_backups: known,
         now,
-        is_proof,
+        proves_backup_exists: is_proof,
     })
     .into()
 }
@@ -172,7 +172,7 @@ fn catalogs() -> Vec<Catalog> {
 /// Returns every combination of backup catalog and cluster state that a deletion may meet.
 fn situations() -> Vec<(Catalog, Voters)> {
     let mut cluster_states = vec![ClusterState::NeverFormed, ClusterState::Unknown];
-    for cluster in [RESEEDED, ClusterId(3)] {
+    for cluster in [RESEEDED_CLUSTER, ClusterId(3)] {
         cluster_states.extend([
             ClusterState::WithoutQuorum(cluster),
             ClusterState::Serving(cluster),
@@ -182,14 +182,14 @@ fn situations() -> Vec<(Catalog, Voters)> {
     for catalog in catalogs() {
         for &cluster_state in &cluster_states {
             for with_lost_member in [BTreeSet::new(), [POD].into()] {
-                for unsaved in [vec![], vec![FORMER.cluster_id]] {
+                for unsaved in [vec![], vec![FORMER_MEMBER.cluster_id]] {
                     let with_lost_member = with_lost_member.clone();
                     situations.push((
                         catalog.clone(),
                         Voters {
                             cluster_state,
-                            with_lost_member,
-                            unsaved,
+                            pods_with_lost_member: with_lost_member,
+                            unsaved_cluster_ids: unsaved,
                         },
                     ));
                 }
@@ -199,20 +199,21 @@ fn situations() -> Vec<(Catalog, Voters)> {
     situations
 }
 
-fn have_voters_its_writes(voters: &Voters) -> bool {
+fn voters_have_former_writes(voters: &Voters) -> bool {
     voters.cluster_state == ClusterState::NeverFormed
         || matches!(voters.cluster_state, ClusterState::Serving(_))
-            && voters.unsaved.is_empty()
+            && voters.unsaved_cluster_ids.is_empty()
 }
 
 /// The expected answer to whether a copy may be deleted. It lists the cases that prove the copy
 /// redundant, and in any other case the guard has to keep the copy.
 fn is_redundant(copy: &DataCopy, catalog: &Catalog, voters: &Voters) -> bool {
-    let is_in_backup = copy.backup_id().is_some() && catalog.is_proof;
-    let is_in_cluster = copy.custody == Custody::Superseded(Successor::Cluster(RESEEDED))
-        && voters.cluster_state == ClusterState::Serving(RESEEDED);
+    let is_in_backup = copy.backup_id().is_some() && catalog.proves_backup_exists;
+    let is_in_cluster = copy.custody
+        == Custody::Superseded(Successor::Cluster(RESEEDED_CLUSTER))
+        && voters.cluster_state == ClusterState::Serving(RESEEDED_CLUSTER);
     let is_with_voters = copy.custody == Custody::Superseded(Successor::Voters)
-        && have_voters_its_writes(voters);
+        && voters_have_former_writes(voters);
     is_in_backup || is_in_cluster || is_with_voters || copy.custody == Custody::Discarded
 }
 
@@ -242,9 +243,11 @@ fn a_volume_goes_only_if_nobody_claims_it_and_all_its_data_is_spare() {
         let has_unsaved_copy = copies.iter().any(DataCopy::is_unsaved);
         for (catalog, voters) in &situations {
             let is_awaited = *listing == Listing::Requested
-                || has_unsaved_copy && (is_listed || !voters.unsaved.is_empty());
-            let is_unclaimed =
-                volume.is_unowned() && voters.with_lost_member.is_empty() && !is_awaited;
+                || has_unsaved_copy
+                    && (is_listed || !voters.unsaved_cluster_ids.is_empty());
+            let is_unclaimed = volume.is_unowned()
+                && voters.pods_with_lost_member.is_empty()
+                && !is_awaited;
             let are_copies_redundant = copies
                 .iter()
                 .all(|copy| is_redundant(copy, catalog, voters));
@@ -256,7 +259,7 @@ fn a_volume_goes_only_if_nobody_claims_it_and_all_its_data_is_spare() {
                 Owner::Nobody(departure, None) => {
                     (is_listed || *listing == Listing::Known)
                         && are_copies_redundant
-                        && (!departure.had_voter || have_voters_its_writes(voters))
+                        && (!departure.had_voter || voters_have_former_writes(voters))
                 }
                 Owner::Slot | Owner::Pod(..) => false,
             };

@@ -11,14 +11,17 @@ use crate::status::facts::{
 };
 
 pub(super) fn conditions(facts: &ComponentFacts) -> Vec<Condition> {
-    let mut conditions: Vec<Condition> =
-        facts.credentials.iter().map(credential_problem).collect();
-    conditions.extend(api_and_state(facts));
-    conditions.extend(bypasses(&facts.access));
+    let mut conditions: Vec<Condition> = facts
+        .credential_problems
+        .iter()
+        .map(credential_problem)
+        .collect();
+    conditions.extend(api_and_state_conditions(facts));
+    conditions.extend(authentication_bypasses(&facts.access));
     conditions
 }
 
-fn api_and_state(facts: &ComponentFacts) -> Vec<Condition> {
+fn api_and_state_conditions(facts: &ComponentFacts) -> Vec<Condition> {
     let options = &facts.options.scheduler;
     let is_exposed = !options.listen.ip().is_loopback() || options.insecure_api;
     let severity = if is_exposed {
@@ -35,7 +38,7 @@ fn api_and_state(facts: &ComponentFacts) -> Vec<Condition> {
         };
         let cause = "Anyone who reaches the scheduler's API can read and delete all data";
         conditions.push(
-            fixable_condition(Code::OpenApi, cause, facts.set_at_start(&[fix]))
+            fixable_condition(Code::OpenApi, cause, facts.startup_options_action(&[fix]))
                 .with_severity(severity),
         );
     }
@@ -47,7 +50,7 @@ fn api_and_state(facts: &ComponentFacts) -> Vec<Condition> {
             ("scheduler.tls_key", "KEY_FILE"),
         ];
         conditions.push(
-            fixable_condition(Code::NoApiTls, cause, facts.set_at_start(&fix))
+            fixable_condition(Code::NoApiTls, cause, facts.startup_options_action(&fix))
                 .with_severity(severity),
         );
     }
@@ -66,7 +69,8 @@ fn api_and_state(facts: &ComponentFacts) -> Vec<Condition> {
         let cause = format!(
             "Anyone who reaches ZooKeeper can change the scheduler's state. {instruction}"
         );
-        let fix = facts.set_at_start(&[("scheduler.zookeeper_credentials", placeholder)]);
+        let fix = facts
+            .startup_options_action(&[("scheduler.zookeeper_credentials", placeholder)]);
         conditions.push(fixable_condition(Code::OpenState, cause, fix));
     }
     let users = Vec::from_iter(facts.access.other_state_users.iter().cloned());
@@ -78,15 +82,17 @@ fn api_and_state(facts: &ComponentFacts) -> Vec<Condition> {
         let remedy = Remedy::manual(
             "Remove those that you do not need with `setAcl` in ZooKeeper's CLI",
         );
-        conditions.push(Condition::of_service(Code::SharedState, cause).with([remedy]));
+        conditions.push(
+            Condition::of_service(Code::SharedState, cause).with_remedies([remedy]),
+        );
     }
     conditions
 }
 
 /// Reports the ways in which clients can bypass authentication although it is enabled.
-fn bypasses(access: &AccessFacts) -> Vec<Condition> {
+fn authentication_bypasses(access: &AccessFacts) -> Vec<Condition> {
     let mut conditions = Vec::new();
-    if let Some(why) = &access.unchecked_tokens {
+    if let Some(why) = &access.unchecked_tokens_warning {
         conditions.push(Condition::of_service(Code::TokensUnchecked, why));
     }
     if access.shares_client_ca {
@@ -95,20 +101,22 @@ fn bypasses(access: &AccessFacts) -> Vec<Condition> {
         let remedy = Remedy::manual(
             "Put a CA that signs only for operators into that file. No restart is needed",
         );
-        conditions
-            .push(Condition::of_service(Code::SharedClientCa, cause).with([remedy]));
+        conditions.push(
+            Condition::of_service(Code::SharedClientCa, cause).with_remedies([remedy]),
+        );
     }
-    if !access.users_of_members.is_empty() {
+    if !access.users_named_like_members.is_empty() {
         let cause = format!(
             "The client port's certificate has the common name of the etcd user {}, so clients of the JSON gateway can \
              act as that user without a password",
-            Vec::from_iter(access.users_of_members.iter().cloned()).join(", ")
+            Vec::from_iter(access.users_named_like_members.iter().cloned()).join(", ")
         );
         let remedy = Remedy::manual(
             "Replace etcd.tls_certificate with one that has no common name, or delete the user",
         );
-        conditions
-            .push(Condition::of_service(Code::MemberNamesUser, cause).with([remedy]));
+        conditions.push(
+            Condition::of_service(Code::MemberNamesUser, cause).with_remedies([remedy]),
+        );
     }
     conditions
 }
@@ -121,14 +129,15 @@ fn credential_problem(problem: &CredentialProblem) -> Condition {
             let remedy = Remedy::manual(
                 "Correct the file before the scheduler restarts. It is read again by itself",
             );
-            Condition::of_service(Code::CredentialsUnusable, cause).with([remedy])
+            Condition::of_service(Code::CredentialsUnusable, cause)
+                .with_remedies([remedy])
         }
         CredentialProblem::StandbyLacksSecret { standby, option } => {
             let cause = format!(
                 "The standby ({standby}) lacks the last line of {option}, so the old secret is still needed"
             );
             Condition::of_service(Code::RotationWaits, cause)
-                .with([Remedy::manual("Copy the file to its host")])
+                .with_remedies([Remedy::manual("Copy the file to its host")])
         }
         CredentialProblem::Outdated(file) => outdated_file(file),
     }
@@ -173,7 +182,7 @@ fn outdated_file(file: &OutdatedFile) -> Condition {
         code,
         format!("{} of {} {problem}", file.option, file.scheduler),
     )
-    .with(remedies.into_iter().map(Remedy::manual))
+    .with_remedies(remedies.into_iter().map(Remedy::manual))
 }
 
 /// Formats the warning for the scheduler's log. It is logged too because nobody can read `status`

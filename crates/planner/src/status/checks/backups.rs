@@ -12,7 +12,7 @@ use crate::status::facts::{
 };
 
 /// The advice for an operator whose options file names another backup store than the one in use.
-pub const STORE_NOT_IN_FILE: &str = "Write the new backup.store into the options file and your copy of it, or a rebuild starts from the former store";
+pub const STORE_NOT_IN_FILE_ADVICE: &str = "Write the new backup.store into the options file and your copy of it, or a rebuild starts from the former store";
 
 pub(super) fn conditions(
     model: &Assessment<'_>,
@@ -20,15 +20,15 @@ pub(super) fn conditions(
 ) -> Vec<Condition> {
     [
         unfinished_work(model, facts),
-        setup(model, facts),
-        state(model, facts),
+        setup_conditions(model, facts),
+        backup_health_conditions(model, facts),
     ]
     .concat()
 }
 
-fn setup(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
+fn setup_conditions(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
     let backup = &facts.options.backup;
-    let use_remote_store = Action::set(&[
+    let use_remote_store = Action::set_options(&[
         ("backup.store", "STORE_URL"),
         ("backup.credentials", "CREDENTIALS"),
     ]);
@@ -55,15 +55,15 @@ fn setup(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
         }
         Some(_) => {}
     }
-    conditions.extend(facts.backups.unencrypted.iter().map(|cause| {
+    conditions.extend(facts.backups.unencrypted_warning.iter().map(|cause| {
         let remedy = Remedy::manual(
             "They expire with the retention. Once a newer backup is verified, \
              `backup delete ID` removes one",
         );
-        Condition::of_service(Code::UnencryptedBackups, cause).with([remedy])
+        Condition::of_service(Code::UnencryptedBackups, cause).with_remedies([remedy])
     }));
     if backup.schedule.is_empty() {
-        let hourly = Action::set(&[("backup.schedule", "@hourly")]);
+        let hourly = Action::set_options(&[("backup.schedule", "@hourly")]);
         conditions.push(fixable_condition(
             Code::NoBackupSchedule,
             "No backups are scheduled",
@@ -78,7 +78,7 @@ fn setup(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
             Code::NoContinuousBackup
         };
         let cause = "Writes since the newest backup are lost if all members fail: backup.continuous needs etcd 3.5";
-        let upgrade = Action::set(&[
+        let upgrade = Action::set_options(&[
             ("etcd.version", "3.5.NEWEST_PATCH"),
             ("etcd.uri", "ARCHIVE_URL"),
             ("etcd.sha256", "SHA256"),
@@ -96,13 +96,13 @@ fn setup(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
         conditions.push(fixable_condition(
             Code::NoContinuousBackup,
             cause,
-            Action::set(&[("backup.continuous", "true")]),
+            Action::set_options(&[("backup.continuous", "true")]),
         ));
     }
     conditions
 }
 
-fn state(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
+fn backup_health_conditions(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
     let (create, verify) = (Action::CreateBackup, Action::VerifyBackup);
     let new_backup = if facts.options.backup.verify {
         Remedy::command("Once the cause is fixed, run", create.clone())
@@ -122,16 +122,16 @@ fn state(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
                     facts.rebuild.is_store_overridden && !facts.process.is_on_dcos;
                 (
                     Code::BackupStoreChanged,
-                    is_file_outdated.then(|| Remedy::manual(STORE_NOT_IN_FILE)),
+                    is_file_outdated.then(|| Remedy::manual(STORE_NOT_IN_FILE_ADVICE)),
                 )
             }
             BackupWarningKind::Trouble => (Code::BackupTrouble, None),
         };
         is_failing |= code == Code::BackupsFail;
-        conditions.push(Condition::of_service(code, &warning.text).with(remedy));
+        conditions.push(Condition::of_service(code, &warning.text).with_remedies(remedy));
     }
     let has_no_cluster_yet = awaits_backup(&model.state, &model.target);
-    if has_no_cluster_yet || is_failing || facts.backups.is_fetching {
+    if has_no_cluster_yet || is_failing || facts.backups.is_copying_from_old_sandbox {
         return conditions;
     }
     conditions.extend(
@@ -143,7 +143,10 @@ fn state(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
             )),
             (_, Some(false)) => {
                 let cause = "The backup that was verified last cannot be restored";
-                Some(Condition::of_service(Code::BackupDamaged, cause).with([new_backup]))
+                Some(
+                    Condition::of_service(Code::BackupDamaged, cause)
+                        .with_remedies([new_backup]),
+                )
             }
             (_, None) => Some(fixable_condition(
                 Code::NoVerifiedBackup,
@@ -160,9 +163,14 @@ fn state(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
 /// restore.
 fn unfinished_work(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
     let backups = &facts.backups;
-    let mut conditions = Vec::from_iter(backups.overdue_jobs.iter().map(overdue));
+    let mut conditions =
+        Vec::from_iter(backups.overdue_jobs.iter().map(overdue_job_condition));
     if let Some(id) = &backups.newer_safety_backup {
-        conditions.extend(replaced_data::newer_data(&model.state, model.clock, id));
+        conditions.extend(replaced_data::newer_data_condition(
+            &model.state,
+            model.clock,
+            id,
+        ));
     }
     if backups.is_migration_incomplete {
         let cause = "A migration is running, was interrupted, or has found differences. This service may lack data of the source";
@@ -170,7 +178,7 @@ fn unfinished_work(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
                       `debug dismiss-migration`";
         conditions.push(
             Condition::of_service(Code::MigrationIncomplete, cause)
-                .with([Remedy::manual(remedy)]),
+                .with_remedies([Remedy::manual(remedy)]),
         );
     }
     if let Some(why) = &backups.comparison_error {
@@ -188,7 +196,7 @@ fn unfinished_work(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
     conditions
 }
 
-fn overdue(job: &OverdueBackupJob) -> Condition {
+fn overdue_job_condition(job: &OverdueBackupJob) -> Condition {
     let how_to_cancel = match &job.cancellation {
         JobCancellation::DeleteBackup(id) => format!("run `backup delete {id}`"),
         JobCancellation::StopRestore => "run `plan stop restore`".to_owned(),
@@ -200,11 +208,11 @@ fn overdue(job: &OverdueBackupJob) -> Condition {
     let cause = format!(
         "no progress for over {} s: {}",
         job.deadline.as_secs(),
-        job.work
+        job.description
     );
     let remedy = format!(
         "Check the backup store and the scheduler's disk. The job is abandoned after {} min. To cancel it now, {how_to_cancel}",
-        job.limit.as_secs() / 60
+        job.abandon_timeout.as_secs() / 60
     );
-    Condition::of_service(Code::Overdue, cause).with([Remedy::manual(remedy)])
+    Condition::of_service(Code::Overdue, cause).with_remedies([Remedy::manual(remedy)])
 }

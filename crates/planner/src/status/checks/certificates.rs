@@ -40,12 +40,12 @@ pub(super) fn fault(model: &Model, pod: SlotName, location: &str) -> Option<Cond
         (
             Code::CertificateExpired,
             cause,
-            renewal(model, pod, location),
+            renewal_remedy(model, pod, location),
         )
     } else {
         return None;
     };
-    Some(Condition::new(code, pod, cause).with([remedy]))
+    Some(Condition::new(code, pod, cause).with_remedies([remedy]))
 }
 
 /// The fault of a cluster in which no running voter has a usable certificate. `pod` is one of those voters.
@@ -59,7 +59,7 @@ pub(super) fn outage(model: &Model, pod: SlotName) -> Option<Condition> {
     Some(outage)
 }
 
-fn renewal(model: &Model, pod: SlotName, location: &str) -> Remedy {
+fn renewal_remedy(model: &Model, pod: SlotName, location: &str) -> Remedy {
     let launch_config = model.state.slots()[pod].last_launch_config();
     match launch_config
         .and_then(|launch_config| launch_config.tuning.certificate.as_ref())
@@ -78,7 +78,7 @@ fn renewal(model: &Model, pod: SlotName, location: &str) -> Remedy {
 }
 
 /// Warns of the members' certificates that should have been renewed by now.
-pub(super) fn unrenewed(model: &Model) -> Vec<Condition> {
+pub(super) fn renewal_warnings(model: &Model) -> Vec<Condition> {
     let now = model.to_calendar(model.clock);
     let mut conditions = Vec::new();
     for pod in model.pods() {
@@ -118,7 +118,8 @@ pub(super) fn unrenewed(model: &Model) -> Vec<Condition> {
                 "{pod} has not renewed its certificate for {port}, which {state}"
             );
             conditions.push(
-                Condition::new(Code::CertificateExpires, pod, cause).with([remedy]),
+                Condition::new(Code::CertificateExpires, pod, cause)
+                    .with_remedies([remedy]),
             );
         }
     }
@@ -126,11 +127,16 @@ pub(super) fn unrenewed(model: &Model) -> Vec<Condition> {
 }
 
 /// Checks the CAs, and the certificate of the scheduler's API.
-pub(super) fn of_scheduler(facts: &ComponentFacts) -> Vec<Condition> {
+pub(super) fn scheduler_conditions(facts: &ComponentFacts) -> Vec<Condition> {
     let certificates = &facts.certificates;
     let mut conditions =
         Vec::from_iter(certificates.expiring_ca.as_ref().map(expiring_ca));
-    conditions.extend(certificates.expiring_api.as_ref().map(expiring_api));
+    conditions.extend(
+        certificates
+            .expiring_api
+            .as_ref()
+            .map(expiring_api_certificate),
+    );
     if let Some(why) = &certificates.ca_failure {
         let cause = format!(
             "The scheduler cannot use its CAs: {why}. No member can start or renew its certificates"
@@ -138,10 +144,11 @@ pub(super) fn of_scheduler(facts: &ComponentFacts) -> Vec<Condition> {
         let remedy = facts.options.scheduler.ca_key_file.is_some().then(|| {
             Remedy::command(
                 "Put the right key into scheduler.ca_key_file. To use another file, run",
-                facts.set_at_start(&[("scheduler.ca_key_file", "KEY_FILE")]),
+                facts.startup_options_action(&[("scheduler.ca_key_file", "KEY_FILE")]),
             )
         });
-        conditions.push(Condition::of_service(Code::CaUnusable, cause).with(remedy));
+        conditions
+            .push(Condition::of_service(Code::CaUnusable, cause).with_remedies(remedy));
     }
     conditions
 }
@@ -158,16 +165,17 @@ fn expiring_ca(ca: &ExpiringCa) -> Condition {
         ],
         CaOwner::Scheduler => vec![Remedy::command("Run", rotate)],
     };
-    Condition::of_service(Code::CaExpires, format!("The {}", ca.expiry)).with(remedies)
+    Condition::of_service(Code::CaExpires, format!("The {}", ca.expiry))
+        .with_remedies(remedies)
 }
 
-fn expiring_api(certificate: &ExpiringApiCertificate) -> Condition {
+fn expiring_api_certificate(certificate: &ExpiringApiCertificate) -> Condition {
     let replace = Action::ReplaceCertificate {
         file: certificate.file.clone(),
     };
     let remedy = Remedy::new("Put a new one into scheduler.tls_certificate", [replace]);
     let cause = format!("The {}", certificate.expiry);
-    Condition::of_service(Code::ApiCertificateExpires, cause).with([remedy])
+    Condition::of_service(Code::ApiCertificateExpires, cause).with_remedies([remedy])
 }
 
 impl fmt::Display for Expiry {
@@ -193,6 +201,6 @@ impl fmt::Display for ExpiringCa {
 /// Formats the same warning that `status` shows, for `tls status`.
 impl fmt::Display for ExpiringApiCertificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        expiring_api(self).fmt(f)
+        expiring_api_certificate(self).fmt(f)
     }
 }

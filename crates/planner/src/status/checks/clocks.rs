@@ -19,19 +19,24 @@ pub(super) fn conditions(model: &Model) -> Vec<Condition> {
         && !others.is_empty()
         && others
             .iter()
-            .all(|(_, skew)| skew.is_some_and(|skew| skew.rounds_equal(*first)))
+            .all(|(_, skew)| skew.is_some_and(|skew| skew.is_equal_when_rounded(*first)))
     {
         let cause =
             format!("the scheduler's clock is {first} those of the members' hosts");
         let remedy = Remedy::manual("Set the clock of the scheduler's host");
-        return vec![Condition::of_service(Code::ClockSkew, cause).with([remedy])];
+        return vec![
+            Condition::of_service(Code::ClockSkew, cause).with_remedies([remedy]),
+        ];
     }
     let pod_condition = |(pod, skew): (SlotName, Option<ClockSkew>)| {
         let host = model.state.slots()[pod].hostname()?;
         let cause = format!("the scheduler's clock is {} that of agent {host}", skew?);
         let remedy =
             format!("Synchronize the clocks of agent {host} and of the scheduler's host");
-        Some(Condition::new(Code::ClockSkew, pod, cause).with([Remedy::manual(remedy)]))
+        Some(
+            Condition::new(Code::ClockSkew, pod, cause)
+                .with_remedies([Remedy::manual(remedy)]),
+        )
     };
     skews.into_iter().filter_map(pod_condition).collect()
 }

@@ -19,7 +19,7 @@ const WARNING_PERCENT: u64 = 80;
 /// "restore" in ASCII.
 const RESTORE_ALARM_MEMBER: MemberId = MemberId(0x0072_6573_746f_7265);
 
-pub(super) fn full(model: &Assessment<'_>) -> Option<Condition> {
+pub(super) fn no_space_condition(model: &Assessment<'_>) -> Option<Condition> {
     let state = &model.state;
     let pods = alarms::full_members(model).into_iter();
     let usages: Vec<String> = pods.map(|pod| describe_usage(model, pod)).collect();
@@ -50,7 +50,7 @@ pub(super) fn full(model: &Assessment<'_>) -> Option<Condition> {
                 Action::replace(pod),
             )
         };
-        return Some(Condition::of_service(Code::NoSpace, cause).with([remedy]));
+        return Some(Condition::of_service(Code::NoSpace, cause).with_remedies([remedy]));
     }
     if alarms::is_being_cleared(model, state) {
         let cause = "the NOSPACE alarm is being cleared, since the databases have enough space again";
@@ -85,7 +85,7 @@ pub(super) fn full(model: &Assessment<'_>) -> Option<Condition> {
         ),
     };
     Some(
-        Condition::of_service(Code::NoSpace, cause).with([
+        Condition::of_service(Code::NoSpace, cause).with_remedies([
             Remedy::new(advice, [free_space]),
             Remedy::new(
                 format!(

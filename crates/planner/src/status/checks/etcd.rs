@@ -8,13 +8,13 @@ use crate::model::Model;
 use crate::status::facts::{ComponentFacts, EtcdBugs};
 
 pub(super) fn conditions(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
-    let bugs = facts.etcd_bugs.iter().filter_map(bugs_of);
+    let bugs = facts.etcd_bugs.iter().filter_map(known_bugs_condition);
     bugs.chain(debug_flags(model))
         .chain(unsafe_flags(model))
         .collect()
 }
 
-fn bugs_of(known_bugs: &EtcdBugs) -> Option<Condition> {
+fn known_bugs_condition(known_bugs: &EtcdBugs) -> Option<Condition> {
     let EtcdBugs { version, bugs, fix } = known_bugs;
     let (cause, pronoun) = match bugs.len() {
         0 => return None,
@@ -50,7 +50,7 @@ fn bugs_of(known_bugs: &EtcdBugs) -> Option<Condition> {
                     format!("{}.{}.NEWEST_PATCH", version.major, version.minor + 1),
                 ),
             };
-            let upgrade = Action::set(&[
+            let upgrade = Action::set_options(&[
                 ("etcd.version", &next),
                 ("etcd.uri", "ARCHIVE_URL"),
                 ("etcd.sha256", "SHA256"),
@@ -74,7 +74,7 @@ fn debug_flags(model: &Model) -> Vec<Condition> {
         .filter(|flag| flag.exposure_warning().is_none())
         .map(ToString::to_string)
         .collect();
-    let fix = Action::set(&[("etcd.extra_flags", &other_flags.join(","))]);
+    let fix = Action::set_options(&[("etcd.extra_flags", &other_flags.join(","))]);
     flags
         .iter()
         .filter_map(|flag| {
@@ -91,7 +91,7 @@ fn unsafe_flags(model: &Model) -> Vec<Condition> {
     let flags = &model.target.tuning.extra_flags;
     let mut safe_flags = flags.clone();
     safe_flags.retain(|flag| hazards(std::slice::from_ref(flag), &[]).is_empty());
-    let fix = Action::set(&[("etcd.extra_flags", &safe_flags.join(","))]);
+    let fix = Action::set_options(&[("etcd.extra_flags", &safe_flags.join(","))]);
     let hazards = hazards(flags, &[]).into_iter();
     hazards
         .map(|cause| {

@@ -13,12 +13,12 @@ use etcd_launch::SlotName;
 
 use super::scheduler_host::HostTrouble;
 use crate::changes;
-use crate::health::expiry::Source;
+use crate::health::expiry::ObservationKind;
 use crate::health::{answers, links};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::evidence::ClientCheckError;
-use crate::model::member_status::Gap;
+use crate::model::member_status::ObservationGap;
 use crate::model::overrides::PlanName;
 use crate::model::time::Timestamp;
 use crate::status::remedies::hosts;
@@ -26,11 +26,11 @@ use crate::waiting::WaitingReason;
 
 /// How long a passed client check stays valid. A member is checked every 5 s, so two checks in a
 /// row have failed when this time is up.
-const CLIENT_CHECK_EXPIRES_AFTER: Duration = Duration::from_secs(15);
+const CLIENT_CHECK_TTL: Duration = Duration::from_secs(15);
 
 /// How long the Mesos master may be silent before that is reported. The master sends a heartbeat
 /// every 15 s. It also forwards the executors' reports, which expire later.
-const MASTER_EXPIRES_AFTER: Duration = Duration::from_secs(20);
+const MASTER_SILENCE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Reports failed or missing client checks, silent executors and a silent Mesos master. `serving`
 /// lists the members that take part in Raft.
@@ -45,7 +45,7 @@ pub(super) fn conditions(
         {
             None
         }
-        _ => client_check(model, pod),
+        _ => client_check_condition(model, pod),
     };
     let mut conditions: Vec<Condition> = serving
         .iter()
@@ -54,7 +54,7 @@ pub(super) fn conditions(
     // If the client checks of all serving members fail, report one outage. Trouble on the
     // scheduler's host explains those failures only if it affects a majority.
     let fails = |pod: &SlotName| {
-        self::client_check(model, *pod).is_some_and(|check| check.is_fault())
+        self::client_check_condition(model, *pod).is_some_and(|check| check.is_fault())
     };
     if serving.iter().all(fails) && !trouble.is_some_and(HostTrouble::affects_majority) {
         conditions.truncate(1);
@@ -68,18 +68,18 @@ pub(super) fn conditions(
     // fault.
     let unprobed = model
         .pods()
-        .filter(|pod| model.status(*pod).gap() == Some(Gap::MissedProbe));
+        .filter(|pod| model.status(*pod).gap() == Some(ObservationGap::MissedProbe));
     conditions.extend(
         unprobed
             .filter_map(unexplained_check)
             .filter(Condition::is_fault),
     );
-    match silent_master(model) {
+    match silent_master_condition(model) {
         Some(master) => conditions.push(master),
         None => conditions.extend(
             serving
                 .iter()
-                .filter_map(|pod| executor_report(model, *pod)),
+                .filter_map(|pod| silent_executor_condition(model, *pod)),
         ),
     }
     conditions
@@ -92,13 +92,14 @@ pub(super) fn failed_client_check(
     pod: SlotName,
 ) -> Option<Condition> {
     let status = model.status(pod);
-    if !status.is_serving() && status.gap() != Some(Gap::MissedProbe) {
+    if !status.is_serving() && status.gap() != Some(ObservationGap::MissedProbe) {
         return None;
     }
-    client_check(model, pod).filter(|condition| condition.code == Code::ClientCheckFailed)
+    client_check_condition(model, pod)
+        .filter(|condition| condition.code == Code::ClientCheckFailed)
 }
 
-fn is_within(model: &Model, at: Timestamp, duration: Duration) -> bool {
+fn is_not_older_than(model: &Model, at: Timestamp, duration: Duration) -> bool {
     model.clock.since(at) <= duration
 }
 
@@ -114,10 +115,10 @@ pub(super) fn disputed_member_list(model: &Assessment<'_>) -> Option<Condition> 
     ));
     let hosts = disputed
         .iter()
-        .filter_map(|pod| hosts::if_host_is_lost(model, *pod));
+        .filter_map(|pod| hosts::lost_host_remedy(model, *pod));
     Some(
         Condition::of_service(Code::MemberListDisputed, cause)
-            .with([compare].into_iter().chain(hosts)),
+            .with_remedies([compare].into_iter().chain(hosts)),
     )
 }
 
@@ -128,14 +129,14 @@ fn not_checked_yet(pod: SlotName) -> Condition {
 
 /// Returns the condition of a member whose client check has failed or is not due yet, or `None` if
 /// it has passed recently.
-fn client_check(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
+fn client_check_condition(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
     let history = model.history(pod);
     let error = match &history.client_check_error {
         Some(ClientCheckError::CaExpired) => return Some(expired_ca(model, pod)),
         Some(ClientCheckError::Failed(error)) => error,
         _ => "the check has not ended",
     };
-    let is_current = |at| is_within(model, at, CLIENT_CHECK_EXPIRES_AFTER);
+    let is_current = |at| is_not_older_than(model, at, CLIENT_CHECK_TTL);
     if history.client_check_passed_at.is_some_and(is_current) {
         return None;
     }
@@ -154,7 +155,7 @@ fn client_check(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
     let cause = format!("a new client cannot connect and commit a request ({error})");
     Some(
         Condition::new(Code::ClientCheckFailed, pod, cause)
-            .with([Remedy::new(check, [logs, Action::CheckNetwork])]),
+            .with_remedies([Remedy::new(check, [logs, Action::CheckNetwork])]),
     )
 }
 
@@ -164,39 +165,39 @@ fn expired_ca(model: &Assessment<'_>, pod: SlotName) -> Condition {
         pod,
         "the CA of its certificate has expired",
     )
-    .with(remedies_for_expired_ca(model))
+    .with_remedies(remedies_for_expired_ca(model))
 }
 
-fn silent_master(model: &Model) -> Option<Condition> {
+fn silent_master_condition(model: &Model) -> Option<Condition> {
     let subscribed_at = model.session()?.since;
     let last_heard_at = model.observed.master_heard_at.unwrap_or(subscribed_at);
     let last_heard_at = last_heard_at.max(model.observed.host.resumed_at());
-    if is_within(model, last_heard_at, MASTER_EXPIRES_AFTER) {
+    if is_not_older_than(model, last_heard_at, MASTER_SILENCE_TIMEOUT) {
         return None;
     }
     let cause = format!(
         "the Mesos master has sent nothing for over {} s",
-        MASTER_EXPIRES_AFTER.as_secs()
+        MASTER_SILENCE_TIMEOUT.as_secs()
     );
     let remedy = Remedy::manual(
         "Check the leading Mesos master, and the network between it and the scheduler",
     );
-    Some(Condition::of_service(Code::MasterSilent, cause).with([remedy]))
+    Some(Condition::of_service(Code::MasterSilent, cause).with_remedies([remedy]))
 }
 
 /// Reports a serving member whose executor sends no health reports. A lost Mesos subscription or an
 /// unreachable agent is not reported as a fault here, because each has a condition of its own.
-fn executor_report(model: &Model, pod: SlotName) -> Option<Condition> {
+fn silent_executor_condition(model: &Model, pod: SlotName) -> Option<Condition> {
     let Some(session) = model.session() else {
         let cause = "serves, but its executor cannot report without a Mesos master";
-        return links::report(model, pod)
+        return links::health_report(model, pod)
             .is_none()
             .then(|| Condition::new(Code::MemberChanging, pod, cause));
     };
     let task = model.task(pod);
     let missing = match task {
         Some(task) if task.state.is_out_of_reach() => return None,
-        Some(_) if links::report(model, pod).is_some() => return None,
+        Some(_) if links::health_report(model, pod).is_some() => return None,
         Some(_) => "its executor reports nothing",
         None => "Mesos does not report its task",
     };
@@ -206,7 +207,11 @@ fn executor_report(model: &Model, pod: SlotName) -> Option<Condition> {
         .max(launch.issued)
         .max(model.history(pod).unreachable_at.unwrap_or_default())
         .max(model.observed.host.resumed_at());
-    if is_within(model, expected_since, Source::HealthReport.lifetime()) {
+    if is_not_older_than(
+        model,
+        expected_since,
+        ObservationKind::HealthReport.lifetime(),
+    ) {
         return Some(not_checked_yet(pod));
     }
     let host = model.state.slots()[pod].hostname()?;
@@ -215,11 +220,13 @@ fn executor_report(model: &Model, pod: SlotName) -> Option<Condition> {
     if task.is_none() {
         let check =
             format!("Check the Mesos agent on {host}, and its connection to the master");
-        return Some(condition.with([Remedy::new(check, [Action::CheckNetwork])]));
+        return Some(
+            condition.with_remedies([Remedy::new(check, [Action::CheckNetwork])]),
+        );
     }
     let restart = Action::RestartPod { pod: Pod(pod) };
     Some(
-        condition.with([
+        condition.with_remedies([
             Remedy::manual(format!(
                 "Check the Mesos agent and the process etcd-executor on {host}"
             )),
@@ -232,7 +239,7 @@ fn executor_report(model: &Model, pod: SlotName) -> Option<Condition> {
 /// Returns the remedies for an expired CA, depending on how far the CA rotation is. Clients can
 /// connect again only in its last stage, when the client port gets a certificate from the new CA.
 fn remedies_for_expired_ca(model: &Assessment<'_>) -> Vec<Remedy> {
-    if model.state.authority().rotation.is_none() {
+    if model.state.ca_state().rotation.is_none() {
         let rotate = Action::plan(PlanCommand::Start, PlanName::RotateCa);
         return vec![Remedy::command("Replace the expired CA with", rotate)];
     }

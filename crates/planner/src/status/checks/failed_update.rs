@@ -27,7 +27,7 @@ pub(super) fn condition(model: &Assessment<'_>) -> Option<Condition> {
         );
         let cancel =
             Remedy::command("Or roll back the options with", Action::CancelUpdate);
-        return Some(condition.with([add_capacity, cancel]));
+        return Some(condition.with_remedies([add_capacity, cancel]));
     }
 
     // Only the scheduler knows the earlier options. If its facts show that `update cancel` cannot
@@ -43,5 +43,5 @@ pub(super) fn condition(model: &Assessment<'_>) -> Option<Condition> {
     );
     // A pod that the target no longer includes has no update step to restart.
     let retry = model.target.wants(pod).then_some(retry);
-    Some(condition.with([cancel].into_iter().chain(retry)))
+    Some(condition.with_remedies([cancel].into_iter().chain(retry)))
 }

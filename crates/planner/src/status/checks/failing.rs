@@ -12,7 +12,7 @@ use crate::health::{history, links, planned, quorum, serving};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::finding::Reason;
-use crate::model::member_status::{Gap, MemberStatus, PlannedWork, Symptom};
+use crate::model::member_status::{MemberStatus, ObservationGap, PlannedWork, Symptom};
 use crate::model::observed::TaskState;
 use crate::model::state::{EndKind, Slot};
 use crate::model::time::Timestamp;
@@ -23,21 +23,21 @@ use crate::status::remedies::hosts;
 pub(super) const ADVICE_DELAY: Duration = Duration::from_secs(30);
 
 /// How many crashes in a series are reported as repeated crashes. Fewer can be a coincidence.
-const REPEATED_CRASHES: u32 = 3;
+const MIN_REPEATED_CRASHES: u32 = 3;
 
 fn diagnostics(model: &Model, pod: SlotName) -> Option<&Diagnostics> {
-    links::report(model, pod).map(|(_, report)| &report.diagnostics)
+    links::health_report(model, pod).map(|(_, report)| &report.diagnostics)
 }
 
 pub(super) fn condition(model: &Assessment<'_>, pod: SlotName) -> Condition {
     let status = model.status(pod);
     let condition = Condition::new(Code::Degraded, pod, describe(model, pod));
     if status.has_failed_for(ADVICE_DELAY, model.clock) {
-        condition.with(remedies(model, pod))
+        condition.with_remedies(remedies(model, pod))
     } else {
         // Advise at once if the executor is silent. Nothing would restart etcd in that case, so
         // waiting would not help.
-        condition.with(check_silent_executor(model, pod))
+        condition.with_remedies(silent_executor_remedy(model, pod))
     }
 }
 
@@ -49,19 +49,19 @@ fn is_executor_silent(model: &Model, pod: SlotName) -> bool {
         .is_some_and(|task| task.state == TaskState::Running);
     let mut others = model.pods().filter(|other| *other != pod);
     is_running
-        && model.seen(pod).health.is_some()
+        && model.seen(pod).health_report.is_some()
         && !links::is_reporting(model, pod)
         && others.any(|other| links::is_reporting(model, other))
 }
 
-fn check_silent_executor(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
+fn silent_executor_remedy(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
     let host = model.state.slots()[pod].hostname()?;
     // Without confirmation from its executor, a member that does not respond is `Unobserved`
     // instead of `Failing`, so both are matched.
     let has_no_answer = matches!(
         model.status(pod),
         MemberStatus::Unobserved {
-            gap: Gap::NoAnswer,
+            gap: ObservationGap::NoAnswer,
             ..
         } | MemberStatus::Failing {
             symptom: Symptom::NoAnswer,
@@ -82,7 +82,7 @@ pub(super) fn describe(model: &Assessment<'_>, pod: SlotName) -> String {
         Some(explanation) => format!("{status}: {explanation}"),
         None => status.to_string(),
     };
-    if check_silent_executor(model, pod).is_some() {
+    if silent_executor_remedy(model, pod).is_some() {
         format!("{text}; its executor is silent too")
     } else {
         text
@@ -102,10 +102,10 @@ fn explanation(model: &Assessment<'_>, pod: SlotName, slot: &Slot) -> Option<Str
         let is_running = model.phase(pod) == Some(&Phase::EtcdStarted);
         return match logged_error(model, pod, model.restarts(pod).last_at) {
             Some(error) if is_running => Some(error),
-            _ => Some(last_crash(model, pod)),
+            _ => Some(describe_last_crash(model, pod)),
         };
     }
-    let is_silent = model.status(pod).gap() == Some(Gap::NoAnswer);
+    let is_silent = model.status(pod).gap() == Some(ObservationGap::NoAnswer);
     let probe_error = if is_silent {
         serving::probe_error(model, pod)
     } else {
@@ -131,14 +131,14 @@ fn logged_error(
     pod: SlotName,
     since: Option<Timestamp>,
 ) -> Option<String> {
-    let (reported_at, report) = links::report(model, pod)?;
+    let (reported_at, report) = links::health_report(model, pod)?;
     let error = report.diagnostics.repeated_error.as_ref()?;
     (Some(reported_at) > since).then(|| format!("etcd logs \"{error}\""))
 }
 
 /// Returns the remedy for an etcd that waits for the lock on its database file. No restart is
 /// advised, because the next etcd would wait for the same lock.
-fn release_database_lock(model: &Model, pod: SlotName) -> Option<Remedy> {
+fn database_lock_remedy(model: &Model, pod: SlotName) -> Option<Remedy> {
     let host = model.state.slots()[pod].hostname()?;
     // etcd logs the same line if the disk hangs, so the lock is blamed only if the process state is
     // normal.
@@ -168,7 +168,7 @@ fn has_not_served_since_crash(model: &Model, pod: SlotName) -> bool {
 
 /// Describes the last crash with etcd's fatal log message or, if there is none, with how etcd or
 /// its task exited.
-fn last_crash(model: &Model, pod: SlotName) -> String {
+fn describe_last_crash(model: &Model, pod: SlotName) -> String {
     match diagnostics(model, pod).and_then(|diagnostics| diagnostics.exit_reason.as_ref())
     {
         Some(reason) => format!("etcd exited with \"{reason}\""),
@@ -180,28 +180,27 @@ fn last_crash(model: &Model, pod: SlotName) -> String {
 /// crash, because the member looks healthy between crashes.
 pub(super) fn repeated_crashes(model: &Model, pod: SlotName) -> Option<Condition> {
     let restarts = model.restarts(pod);
-    let is_recent =
-        model.clock.since(restarts.last_at?) < history::CRASH_SERIES_ENDS_AFTER;
+    let is_recent = model.clock.since(restarts.last_at?) < history::CRASH_SERIES_TIMEOUT;
     // A volume fault is not reported as a crash, because etcd was never started.
     if !is_recent
-        || restarts.in_series < REPEATED_CRASHES
+        || restarts.crashes_in_series < MIN_REPEATED_CRASHES
         || model.state.volume_fault(pod).is_some()
     {
         return None;
     }
     let cause = format!(
         "has crashed {} times in the last minutes: {}",
-        restarts.in_series,
-        last_crash(model, pod)
+        restarts.crashes_in_series,
+        describe_last_crash(model, pod)
     );
     let remedy =
         Remedy::command(format!("Find out why {pod} crashes:"), Action::logs(pod));
-    Some(Condition::new(Code::RepeatedCrashes, pod, cause).with([remedy]))
+    Some(Condition::new(Code::RepeatedCrashes, pod, cause).with_remedies([remedy]))
 }
 
 /// Returns generic advice for a fault that no other remedy addresses, and for a start that may be
 /// slow or stuck.
-pub(crate) fn last_resort(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
+pub(crate) fn generic_remedy(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
     // Use the duration of the retry streak, because each new reservation attempt resets the start
     // time of the fault.
     let streak = model.retries.streaks.get(&pod);
@@ -261,7 +260,7 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
         let is_overdue =
             symptom == Some(Symptom::NotRunning) || !slot.is_stop_requested();
         return if awaits_offer && is_overdue {
-            members::bring_back_host(model, pod, slot)
+            members::missing_host_remedies(model, pod, slot)
         } else {
             Vec::new()
         };
@@ -269,7 +268,7 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
     if slot.is_stop_requested() {
         return Vec::from_iter(host_remedy(model, pod));
     }
-    let attempt = slot.updating();
+    let attempt = slot.update_attempt();
     if let Some(attempt) =
         attempt.filter(|attempt| launch.generation > attempt.generation)
     {
@@ -293,19 +292,19 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
             Remedy::command("If that is the cause, roll back with", Action::CancelUpdate),
         ];
     }
-    if let Some(remedy) = release_database_lock(model, pod) {
+    if let Some(remedy) = database_lock_remedy(model, pod) {
         return vec![remedy];
     }
     if waits_for_majority(model, pod) {
         return Vec::new();
     }
-    let mut remedies = Vec::from_iter(correct_extra_flags(model, pod));
+    let mut remedies = Vec::from_iter(extra_flags_remedy(model, pod));
     remedies.extend(host_remedy(model, pod));
     if model.finding(pod).is_only_cut_off() {
         return remedies;
     }
     if matches!(model.phase(pod), None | Some(Phase::Answering { .. })) {
-        remedies.push(hosts::restart_if_hanging(pod));
+        remedies.push(hosts::hanging_member_remedy(pod));
         return remedies;
     }
     let executor_logs = Action::executor_logs(pod);
@@ -328,7 +327,7 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
 
 /// Advises correcting `etcd.extra_flags` if etcd crashes during the first installation. An
 /// installation has no trial run of its options, so a bad flag first shows up as a crash.
-fn correct_extra_flags(model: &Model, pod: SlotName) -> Option<Remedy> {
+fn extra_flags_remedy(model: &Model, pod: SlotName) -> Option<Remedy> {
     let state = &model.state;
     let is_installation = !state.cluster().is_formed() && !state.is_restoring();
     let flags = &state.slots()[pod].launch_config()?.tuning.extra_flags;
@@ -337,11 +336,11 @@ fn correct_extra_flags(model: &Model, pod: SlotName) -> Option<Remedy> {
     }
     let text = format!(
         "{pod} does not start: {}. If etcd.extra_flags is the cause, correct it with",
-        last_crash(model, pod)
+        describe_last_crash(model, pod)
     );
     Some(Remedy::command(
         text,
-        Action::set(&[("etcd.extra_flags", "FLAGS")]),
+        Action::set_options(&[("etcd.extra_flags", "FLAGS")]),
     ))
 }
 
@@ -382,7 +381,7 @@ fn host_remedy(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
     }
     let is_cut_off = model.finding(pod).is_only_cut_off()
         && status.symptom() != Some(Symptom::WrongIdentity);
-    if is_cut_off || status.gap() == Some(Gap::NoAnswer) {
+    if is_cut_off || status.gap() == Some(ObservationGap::NoAnswer) {
         return network_remedy(format!(
             "Check that agent {host} is up, and that the scheduler reaches its port {}",
             needs.client_port

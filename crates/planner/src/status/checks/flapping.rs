@@ -12,7 +12,7 @@ use crate::model::assessment::Assessment;
 /// replacing one member would not help.
 pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     let repeated_interruptions =
-        |pod| model.history(pod).interruptions.repeated(model.clock);
+        |pod| model.history(pod).interruptions.fault_counts(model.clock);
     let mut pods = quorum::voters(&model.state);
     let majority = quorum::majority(pods.len()).max(2);
     pods.retain(|pod| {
@@ -49,7 +49,7 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
             !is_cluster_wide && model.status(pod).is_serving() && has_other_fault;
         Some(
             Condition::new(Code::Flapping, subject, cause)
-                .with((!is_explained).then_some(remedy)),
+                .with_remedies((!is_explained).then_some(remedy)),
         )
     };
     let reported_pods = pods
@@ -61,7 +61,10 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
 /// Reports an agent that the Mesos master keeps losing, as one fault that persists while the agent
 /// briefly returns. This happens if the master's pings do not reach the agent, while the agent's
 /// own requests reach the master.
-pub(super) fn of_agent(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
+pub(super) fn agent_condition(
+    model: &Assessment<'_>,
+    pod: SlotName,
+) -> Option<Condition> {
     let (losses, finding) = (&model.history(pod).agent_losses, model.finding(pod));
     let host = &model.placement(pod)?.hostname;
     let etcd_state = if finding.is_up() {
@@ -86,5 +89,5 @@ pub(super) fn of_agent(model: &Assessment<'_>, pod: SlotName) -> Option<Conditio
         "Check that the Mesos master can connect to the port of agent {host}, by default 5051"
     );
     let remedy = Remedy::new(check, [Action::CheckNetwork]);
-    Some(Condition::new(Code::AgentUnreachable, pod, cause).with([remedy]))
+    Some(Condition::new(Code::AgentUnreachable, pod, cause).with_remedies([remedy]))
 }

@@ -20,17 +20,17 @@ use crate::status::remedies::hosts;
 use crate::waiting::WaitingReason;
 
 pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
-    let (model, trouble) = (input.model, input.trouble.as_ref());
+    let (model, trouble) = (input.model, input.host_trouble.as_ref());
     let (mut conditions, mut serving) = (Vec::new(), Vec::new());
     let impact = impact_on_clients(model);
     for (pod, slot) in model.state.slots().iter() {
         let (unreachable, flapping) = (
             unreachable_agent(model, pod, slot),
-            flapping::of_agent(model, pod),
+            flapping::agent_condition(model, pod),
         );
         // Once the member is confirmed to be down, flapping is no longer the likely explanation:
         // the host may really be lost, or etcd has a fault of its own.
-        conditions.extend(if model.is_witnessed_down(pod) {
+        conditions.extend(if model.is_confirmed_down(pod) {
             unreachable
         } else {
             flapping.or(unreachable)
@@ -65,7 +65,7 @@ pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
                 conditions.extend(failing::repeated_crashes(model, pod));
                 continue;
             }
-            status if !status.is_fault() => changing(model, pod),
+            status if !status.is_fault() => changing_condition(model, pod),
             _ => {
                 conditions.extend(failing::repeated_crashes(model, pod));
                 if trouble.is_some_and(|trouble| trouble.explains_silence(model, pod)) {
@@ -104,7 +104,7 @@ fn impact_on_clients(model: &Assessment<'_>) -> Verdict {
 
 /// Returns the condition of a member that is out of service for planned work, or has briefly not
 /// been observed.
-fn changing(model: &Assessment<'_>, pod: SlotName) -> Condition {
+fn changing_condition(model: &Assessment<'_>, pod: SlotName) -> Condition {
     let (slot, status) = (&model.state.slots()[pod], model.status(pod));
     if slot.is_being_compared() {
         return Condition::new(Code::MemberChanging, pod, "reads its volume");
@@ -119,7 +119,7 @@ fn changing(model: &Assessment<'_>, pod: SlotName) -> Condition {
         return Condition::new(Code::MemberChanging, pod, status.to_string());
     }
     Condition::new(Code::MemberChanging, pod, failing::describe(model, pod))
-        .with(failing::remedies(model, pod))
+        .with_remedies(failing::remedies(model, pod))
 }
 
 fn unreachable_agent(
@@ -143,12 +143,12 @@ fn unreachable_agent(
     };
     Some(
         Condition::new(Code::AgentUnreachable, pod, cause)
-            .with(roll_restore_back(model, slot))
-            .with(bring_back_host(model, pod, slot)),
+            .with_remedies(restore_rollback_remedy(model, slot))
+            .with_remedies(missing_host_remedies(model, pod, slot)),
     )
 }
 
-fn roll_restore_back(model: &Model, slot: &Slot) -> Option<Remedy> {
+fn restore_rollback_remedy(model: &Model, slot: &Slot) -> Option<Remedy> {
     rollback::would_unblock(model, slot).then(|| {
         Remedy::command(
             "The restore waits for this member to stop. To serve the previous data without it, run",
@@ -161,7 +161,7 @@ fn roll_restore_back(model: &Model, slot: &Slot) -> Option<Remedy> {
 /// host gone.
 pub(super) fn is_agent_away(model: &Assessment<'_>, pod: SlotName) -> bool {
     let slot = &model.state.slots()[pod];
-    !slot.notes().host_gone && unreachable_agent(model, pod, slot).is_some()
+    !slot.reservation_flags().host_gone && unreachable_agent(model, pod, slot).is_some()
 }
 
 fn is_unlisted(model: &Model, slot: &Slot) -> bool {
@@ -185,7 +185,7 @@ fn is_unlisted(model: &Model, slot: &Slot) -> bool {
 
 /// Returns the remedies for a pod whose agent is away. Empty if an operator has already declared
 /// the host gone.
-pub(super) fn bring_back_host(
+pub(super) fn missing_host_remedies(
     model: &Assessment<'_>,
     pod: SlotName,
     slot: &Slot,
@@ -193,7 +193,7 @@ pub(super) fn bring_back_host(
     let Some(host) = slot.hostname() else {
         return Vec::new();
     };
-    if slot.notes().host_gone {
+    if slot.reservation_flags().host_gone {
         return Vec::new();
     }
     let finding = model.finding(pod);
@@ -210,7 +210,7 @@ pub(super) fn bring_back_host(
     }
     // A joining member has no vote yet, so the scheduler abandons it without an operator's
     // permission.
-    if model.has_quorum() && slot.membership().joins() {
+    if model.has_quorum() && slot.membership().is_joining() {
         let text = format!(
             "Bring back agent {host}. Otherwise the scheduler gives this new member up after about 1 min, and tries another agent"
         );
@@ -248,9 +248,8 @@ fn volume_fault(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
     let condition = |code| Condition::new(code, pod, cause);
     Some(match fault {
         VolumeFault::Missing if model.state.lifecycle().lacks_source() => return None,
-        VolumeFault::Missing => {
-            condition(Code::DataMissing).with(hosts::repairs(model, [pod]))
-        }
+        VolumeFault::Missing => condition(Code::DataMissing)
+            .with_remedies(hosts::volume_repair_remedies(model, [pod])),
         _ if slot.is_to_be_replaced() || slot.membership().enrolled().is_none() => {
             return None;
         }

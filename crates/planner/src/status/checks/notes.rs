@@ -9,8 +9,9 @@ use crate::model::state::Slot;
 use crate::placement::placing;
 
 pub(super) fn conditions(model: &Model) -> Vec<Condition> {
-    let mut notes: Vec<Condition> = replaced_data::notes(model).collect();
-    notes.extend(model.state.unmanaged().iter().map(|member| {
+    let mut notes: Vec<Condition> =
+        replaced_data::unsaved_data_conditions(model).collect();
+    notes.extend(model.state.unmanaged_members().iter().map(|member| {
         let cause =
             format!("The cluster has {member}, which the scheduler does not manage");
         Condition::new(
@@ -32,7 +33,9 @@ pub(super) fn conditions(model: &Model) -> Vec<Condition> {
                 "To release it, run",
                 Action::RestartPod { pod: Pod(name) },
             );
-            notes.push(Condition::new(Code::MemberNote, name, cause).with([restart]));
+            notes.push(
+                Condition::new(Code::MemberNote, name, cause).with_remedies([restart]),
+            );
         }
         if let Some(member) = slot.membership().enrolled()
             && slot.has_moved()
@@ -93,5 +96,5 @@ fn lost_zone(model: &Model, slot: &Slot) -> Option<Condition> {
         "Zone {} is lost: Mesos lists no agent there. {outlook}",
         domain.zone
     );
-    Some(Condition::new(Code::ZoneLost, name, cause).with(remedy))
+    Some(Condition::new(Code::ZoneLost, name, cause).with_remedies(remedy))
 }

@@ -6,14 +6,14 @@ use etcd_launch::SlotName;
 
 use super::{notes, role, waiting};
 use crate::changes::replacement;
-use crate::changes::undone_steps::{self, Undone};
+use crate::changes::undone_steps::{self, UndoneStep};
 use crate::changes::volumes::retained;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::offer::ReservationId;
 use crate::model::overrides::PlanName;
 use crate::model::state::{
-    NewPlace, PlacementStage, ReplaceCause, ReplaceOptions, Volume,
+    PlacementStage, ReplaceCause, ReplaceLocation, ReplaceOptions, Volume,
 };
 use crate::placement::{exclusion, placing};
 use crate::status::input::Input;
@@ -22,9 +22,9 @@ use crate::status::volumes;
 pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
     let model = input.model;
     let mut conditions = notes::conditions(model);
-    conditions.extend(options(input));
+    conditions.extend(option_conditions(input));
     conditions.extend(super::open_files::warnings(model));
-    conditions.extend(volumes(model));
+    conditions.extend(volume_conditions(model));
     conditions.extend(failed_maintenance(model));
     // Do not warn about missing agents for a stopped cluster, whose hosts may be off on purpose.
     if let Some(why) = placing::impossible(model)
@@ -45,14 +45,14 @@ pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
     conditions
 }
 
-fn undone_step(step: &Undone) -> Condition {
-    let code = if step.given_up.is_some() {
+fn undone_step(step: &UndoneStep) -> Condition {
+    let code = if step.replacement_failure.is_some() {
         Code::NotReplaced
     } else {
         Code::LeftUndone
     };
     let (cause, remedy) = step.cause_and_remedy();
-    Condition::new(code, step.pod, cause).with(remedy)
+    Condition::new(code, step.pod, cause).with_remedies(remedy)
 }
 
 fn excluded_host(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
@@ -76,7 +76,7 @@ fn excluded_host(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
         replace_options,
         ReplaceCause::Operator,
     ) {
-        Ok(NewPlace::Elsewhere) => {
+        Ok(ReplaceLocation::Elsewhere) => {
             Some(Remedy::command("To move it, run", Action::replace(pod)))
         }
         _ if replacement::can_move_only_by_force(model, pod) => {
@@ -86,7 +86,7 @@ fn excluded_host(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
         }
         Ok(_) | Err(_) => None,
     };
-    Some(Condition::new(Code::ExcludedHost, pod, cause).with(remedy))
+    Some(Condition::new(Code::ExcludedHost, pod, cause).with_remedies(remedy))
 }
 
 fn failed_maintenance(model: &Model) -> Option<Condition> {
@@ -104,10 +104,10 @@ fn failed_maintenance(model: &Model) -> Option<Condition> {
         Code::LeftUndone,
         format!("The last maintenance has failed: {why}"),
     );
-    Some(condition.with([Remedy::command("Once that is corrected, run", retry)]))
+    Some(condition.with_remedies([Remedy::command("Once that is corrected, run", retry)]))
 }
 
-fn options(input: &Input<'_>) -> Vec<Condition> {
+fn option_conditions(input: &Input<'_>) -> Vec<Condition> {
     let model = input.model;
     let (observed, state) = (&model.observed, &model.state);
     let mut conditions = Vec::new();
@@ -126,12 +126,14 @@ fn options(input: &Input<'_>) -> Vec<Condition> {
     if is_file_unchanged {
         for option in &observed.set_since {
             let condition = Condition::of_service(Code::OptionsOverridden, option);
-            conditions.push(condition.with([Remedy::manual("Correct the options file")]));
+            conditions.push(
+                condition.with_remedies([Remedy::manual("Correct the options file")]),
+            );
         }
     }
     // Report a refusal only if authentication is wanted or enabled. After a restore, the scheduler
     // disables authentication as a precaution, and that call fails until the members have a leader.
-    if let Some((_, why)) = &observed.authentication.refused
+    if let Some((_, why)) = &observed.authentication.last_refusal
         && (model.target.authentication || state.is_authentication_enabled())
     {
         let cause = format!(
@@ -152,8 +154,9 @@ fn options(input: &Input<'_>) -> Vec<Condition> {
         );
         let restart = Action::plan(PlanCommand::Start, PlanName::RollingRestart);
         let remedy = Remedy::command("Restart them with the current options:", restart);
-        conditions
-            .push(Condition::of_service(Code::OptionsUnknown, cause).with([remedy]));
+        conditions.push(
+            Condition::of_service(Code::OptionsUnknown, cause).with_remedies([remedy]),
+        );
     }
     conditions
 }
@@ -188,7 +191,7 @@ fn unknown_reservations(model: &Model) -> Vec<String> {
     unknown
 }
 
-fn volumes(model: &Model) -> Vec<Condition> {
+fn volume_conditions(model: &Model) -> Vec<Condition> {
     let persisted = &model.state;
     let unknown_conditions = unknown_reservations(model).into_iter().map(|reservation| {
         let cause = format!(
@@ -197,12 +200,12 @@ fn volumes(model: &Model) -> Vec<Condition> {
         );
         let remedy = Remedy::command("To free it, add its ID to", Action::ReleaseReservations);
         Condition::of_service(Code::UnknownReservation, cause)
-            .with([remedy.only_if(etcd_conditions::Precondition::DataNotNeeded)])
+            .with_remedies([remedy.only_if(etcd_conditions::Precondition::DataNotNeeded)])
     });
     // Skip volumes that wait for an operator's release, because they have a condition of their own.
     let is_explained = |left_volume: &&Volume| {
         persisted
-            .kept_for_operator()
+            .volumes_retained_for_operator()
             .any(|kept| kept == *left_volume)
             && !left_volume.is_unwritable()
     };
@@ -223,7 +226,7 @@ fn volumes(model: &Model) -> Vec<Condition> {
         .filter(|left_volume| !volumes::is_destroyed(model, left_volume))
         .map(|left_volume| {
             if let Some(save) = retained::unfinished_save(model, left_volume) {
-                return waiting::of_volume(&save);
+                return waiting::volume_condition(&save);
             }
             let what_follows = volumes::outlook(model, left_volume);
             let (volume, host) = (
@@ -243,7 +246,8 @@ fn volumes(model: &Model) -> Vec<Condition> {
             let release = persisted.is_held_by_restore(left_volume).then(|| {
                 retained::release_choice(model, left_volume.pod().slot()).remedy()
             });
-            Condition::new(Code::VolumeLeft, left_volume.pod(), cause).with(release)
+            Condition::new(Code::VolumeLeft, left_volume.pod(), cause)
+                .with_remedies(release)
         });
     let slot_conditions = persisted.slots().iter().filter_map(|(pod, slot)| {
         let obstacle = volumes::store_obstacle(model, slot.volume()?)?;

@@ -20,10 +20,10 @@ const EXHAUSTED_PERCENT: u64 = 95;
 
 /// How long a reported count of open files stays valid. The old count of a member whose executor
 /// has stopped reporting explains nothing.
-const COUNT_EXPIRES_AFTER: Duration = Duration::from_secs(60);
+const OPEN_FILE_COUNT_TTL: Duration = Duration::from_secs(60);
 
 /// `strerror(EMFILE)`, as Go writes it.
-const ERROR_TEXT: &str = "too many open files";
+const EMFILE_MESSAGE: &str = "too many open files";
 
 /// Warns about members that are close to their open-file limit, at which they would accept no more
 /// clients.
@@ -35,7 +35,7 @@ pub(super) fn warnings(model: &Model) -> impl Iterator<Item = Condition> {
              limit it accepts no more clients"
         );
         let remedy = Remedy::manual("Raise LimitNOFILE of the Mesos agent, and restart the pod");
-        Some(Condition::new(Code::ManyOpenFiles, pod, cause).with([remedy]))
+        Some(Condition::new(Code::ManyOpenFiles, pod, cause).with_remedies([remedy]))
     })
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn remedies(model: &Assessment<'_>, fault: &Condition) -> Option<Vec<
 /// The member whose lack of file descriptors causes this fault.
 fn exhausted_member(model: &Assessment<'_>, fault: &Condition) -> Option<SlotName> {
     let pod = fault.pod()?;
-    let mentions_emfile = fault.cause.contains(ERROR_TEXT);
+    let mentions_emfile = fault.cause.contains(EMFILE_MESSAGE);
     if is_exhausted(model, pod) {
         return Some(pod);
     }
@@ -70,14 +70,14 @@ fn exhausted_member(model: &Assessment<'_>, fault: &Condition) -> Option<SlotNam
     }
     // The error of a failed peer link comes from the log of the connecting member, so that member
     // is the suspect.
-    let source = links::failed(model).find(|link| link.to == pod)?.from;
+    let source = links::failed_links(model).find(|link| link.to == pod)?.from;
     (mentions_emfile || is_exhausted(model, source)).then_some(source)
 }
 
 fn is_exhausted(model: &Model, pod: SlotName) -> bool {
     let report = model.seen(pod).disk_space_report;
     let is_current =
-        report.is_some_and(|report| model.clock.since(report.at) < COUNT_EXPIRES_AFTER);
+        report.is_some_and(|report| model.clock.since(report.at) < OPEN_FILE_COUNT_TTL);
     is_current
         && !model.is_unreachable(pod)
         && open_files(model, pod, EXHAUSTED_PERCENT).is_some()

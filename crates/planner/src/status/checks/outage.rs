@@ -22,12 +22,12 @@ use crate::waiting::{WaitingReason, group_by_error};
 
 pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
     let outage = condition(input.model).filter(|outage| {
-        let trouble = input.trouble.as_ref();
+        let trouble = input.host_trouble.as_ref();
         !trouble.is_some_and(|trouble| trouble.explains_outage(outage))
     });
     outage
         .into_iter()
-        .chain(without_cluster(input.model))
+        .chain(no_cluster_condition(input.model))
         .collect()
 }
 
@@ -36,12 +36,12 @@ pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
 fn condition(model: &Assessment<'_>) -> Option<Condition> {
     let (cause, remedies) = match quorum_loss::unplanned_outage(model)? {
         Outage::CertificatesRejected(pod) => return certificates::outage(model, pod),
-        Outage::AuthenticationRejects => return Some(authentication_rejects()),
+        Outage::AuthenticationRejects => return Some(authentication_condition()),
         Outage::ShutOut { is_served, silent } => {
-            return Some(shut_out(model, is_served, silent));
+            return Some(shut_out_condition(model, is_served, silent));
         }
         _ if model.state.lifecycle() == Lifecycle::Adopting
-            && let Some(advice) = of_adoption(model) =>
+            && let Some(advice) = adoption_cause_and_remedies(model) =>
         {
             advice
         }
@@ -63,25 +63,25 @@ fn condition(model: &Assessment<'_>) -> Option<Condition> {
             symptom,
         } => (
             format!("{answering} voters answer, but {pod} {symptom}, and none serves"),
-            without_leader(model, pod)?,
+            no_leader_remedies(model, pod)?,
         ),
         Outage::TooFewVoters { up, down } => {
             let voters = quorum::voter_count(&model.state);
             let needed = quorum::majority(voters);
             (
                 format!("{up} of {voters} voters are up, and {needed} are needed"),
-                bring_back_voters(model, up, &down),
+                lost_quorum_remedies(model, up, &down),
             )
         }
     };
     let outage = Condition::of_service(Code::NoQuorum, format!("no quorum: {cause}"))
-        .with(resume_first(model, remedies));
+        .with_remedies(with_resume_advice(model, remedies));
     Some(candidates::attach(model, outage))
 }
 
 /// Returns the condition of a cluster whose members run, but do not respond to the scheduler.
 /// `silent` lists those members with their probe errors.
-fn shut_out(
+fn shut_out_condition(
     model: &Assessment<'_>,
     is_served: bool,
     silent: Vec<(SlotName, String)>,
@@ -97,21 +97,21 @@ fn shut_out(
             // points to an outage.
             Condition {
                 impact: Verdict::Down,
-                ..Condition::of_service(Code::ShutOut, cause).with(remedies)
+                ..Condition::of_service(Code::ShutOut, cause).with_remedies(remedies)
             }
         }
-        _ => Condition::of_service(Code::ShutOut, cause).with(remedies),
+        _ => Condition::of_service(Code::ShutOut, cause).with_remedies(remedies),
     }
 }
 
-fn without_leader(model: &Assessment<'_>, pod: SlotName) -> Option<Vec<Remedy>> {
+fn no_leader_remedies(model: &Assessment<'_>, pod: SlotName) -> Option<Vec<Remedy>> {
     let port = model.placement(pod)?.needs.peer_port;
     let logs = Action::logs(pod);
     let check = format!(
         "Check port {port} between the members' hosts, and their disks. Then read {logs}"
     );
     let mut remedies = vec![Remedy::new(check, [Action::CheckNetwork, logs])];
-    remedies.extend(hosts::repairs(model, model.pods()));
+    remedies.extend(hosts::volume_repair_remedies(model, model.pods()));
     let running = model
         .pods()
         .filter(|pod| quorum_loss::runs_within_reach(model, *pod));
@@ -121,7 +121,7 @@ fn without_leader(model: &Assessment<'_>, pod: SlotName) -> Option<Vec<Remedy>> 
 
 /// Returns the remedies for a lost quorum. A restore or reseed is advised only if too few voters
 /// can come back, since it may lose the newest writes.
-fn bring_back_voters(
+fn lost_quorum_remedies(
     model: &Assessment<'_>,
     up: usize,
     down: &[(SlotName, String)],
@@ -130,7 +130,7 @@ fn bring_back_voters(
     let voters_with_data = quorum_loss::voters_with_data(&model.state);
     let has_enough_data = voters_with_data.len() >= needed;
     let can_return = has_enough_data && !quorum_loss::is_deadlocked(model);
-    let mut remedies = hosts::repairs(model, model.pods());
+    let mut remedies = hosts::volume_repair_remedies(model, model.pods());
     if can_return || hosts::is_being_restored(model) {
         remedies.push(Remedy::manual(format!(
             "Bring back {} of: {}. The cluster then continues by itself",
@@ -140,11 +140,11 @@ fn bring_back_voters(
         remedies.extend(
             voters_with_data
                 .iter()
-                .filter_map(|pod| hosts::if_host_is_lost(model, *pod)),
+                .filter_map(|pod| hosts::lost_host_remedy(model, *pod)),
         );
         remedies.extend(
             down.iter()
-                .find_map(|(pod, _)| if_port_is_blocked(model, *pod)),
+                .find_map(|(pod, _)| blocked_port_remedy(model, *pod)),
         );
         let mut running = voters_with_data;
         running.retain(|pod| quorum_loss::runs_within_reach(model, *pod));
@@ -175,11 +175,11 @@ fn bring_back_voters(
 
 /// Returns why an adoption does not start etcd on any volume, with the remedies. Returns `None` if
 /// the members are simply down, which is reported as for any other cluster.
-fn of_adoption(model: &Assessment<'_>) -> Option<(String, Vec<Remedy>)> {
+fn adoption_cause_and_remedies(model: &Assessment<'_>) -> Option<(String, Vec<Remedy>)> {
     let ranking = copies::rank(model);
-    let is_selected = model.state.cluster().selected().is_some();
+    let is_selected = model.state.cluster().selected_for_adoption().is_some();
     let choice = choice::choose(model, &model.state, &ranking);
-    let uncertainty = match choice.doubt {
+    let uncertainty = match choice.adoption_uncertainty {
         Some(uncertainty)
             if is_selected || !matches!(choice.step, ChoiceStep::Start { .. }) =>
         {
@@ -187,7 +187,7 @@ fn of_adoption(model: &Assessment<'_>) -> Option<(String, Vec<Remedy>)> {
         }
         None if is_selected => return None,
         _ => {
-            return Some(("the scheduler has lost its state, and reads the volumes before it starts a member".to_owned(), vec![Remedy::manual(recovery::WAITING_FOR_MEMBERS)]));
+            return Some(("the scheduler has lost its state, and reads the volumes before it starts a member".to_owned(), vec![Remedy::manual(recovery::WAITING_FOR_MEMBERS_MESSAGE)]));
         }
     };
     let why = match uncertainty {
@@ -205,7 +205,7 @@ fn of_adoption(model: &Assessment<'_>) -> Option<(String, Vec<Remedy>)> {
             format!("too few volumes of cluster {found} can be read for a quorum")
         }
     };
-    let repairs = hosts::repairs(model, model.pods());
+    let repairs = hosts::volume_repair_remedies(model, model.pods());
     let mut recovery = recovery::remedies(model);
     if !repairs.is_empty() {
         recovery = hosts::as_last_resort(recovery);
@@ -218,8 +218,8 @@ fn of_adoption(model: &Assessment<'_>) -> Option<(String, Vec<Remedy>)> {
 
 /// Advises checking the firewall if the member's etcd process runs normally but does not respond,
 /// since its client port may just be blocked.
-fn if_port_is_blocked(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
-    let (_, report) = links::report(model, pod)?;
+fn blocked_port_remedy(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
+    let (_, report) = links::health_report(model, pod)?;
     let is_silent = model.status(pod).symptom() == Some(Symptom::NoAnswer);
     let port = model.placement(pod)?.needs.client_port;
     (is_silent && report.diagnostics.process.is_none()).then(|| {
@@ -244,7 +244,7 @@ fn evidence_against_quorum(
     let executor_evidence = || {
         let pod = voters
             .iter()
-            .find(|pod| model.finding(**pod).fails_executor)?;
+            .find(|pod| model.finding(**pod).has_executor_read_failed)?;
         Some(format!("{pod} does not serve its own executor"))
     };
     faulty_probe
@@ -264,10 +264,10 @@ fn describe_voters<'b>(
     entries.join(", ")
 }
 
-fn authentication_rejects() -> Condition {
+fn authentication_condition() -> Condition {
     let cause = "clients are served, but etcd authentication is enabled and rejects the scheduler. It \
                  repairs, changes and saves nothing";
-    Condition::of_service(Code::UsersAreOn, cause).with([
+    Condition::of_service(Code::UsersAreOn, cause).with_remedies([
         Remedy::command("Run", Action::DisableAuthentication),
         Remedy::manual(
             "If clients need authentication, set etcd.auth_enabled after that",
@@ -277,7 +277,7 @@ fn authentication_rejects() -> Condition {
 
 /// Returns the condition that explains why the service has no cluster at present, for example
 /// during a bootstrap or a restore.
-fn without_cluster(model: &Model) -> Option<Condition> {
+fn no_cluster_condition(model: &Model) -> Option<Condition> {
     let cause = match model.state.lifecycle() {
         Lifecycle::Adopting
         | Lifecycle::Running
@@ -304,7 +304,7 @@ fn without_cluster(model: &Model) -> Option<Condition> {
             // above the waits of individual pods.
             let cause = "a restore has failed after the members had stopped for it";
             let failed = Condition::of_service(Code::NoQuorum, cause)
-                .with(recovery::remedies(model));
+                .with_remedies(recovery::remedies(model));
             return Some(candidates::attach(model, failed));
         }
     };
@@ -314,7 +314,7 @@ fn without_cluster(model: &Model) -> Option<Condition> {
 /// Advises resuming whatever an operator has paused before anything else. A paused member is the
 /// easiest vote to bring back, and while the `recovery` plan is paused, no member comes back by
 /// itself.
-fn resume_first(model: &Assessment<'_>, mut remedies: Vec<Remedy>) -> Vec<Remedy> {
+fn with_resume_advice(model: &Assessment<'_>, mut remedies: Vec<Remedy>) -> Vec<Remedy> {
     let mut slots = model.state.slots().iter();
     let paused =
         slots.find(|(_, slot)| slot.paused().is_some() && !slot.is_being_compared());

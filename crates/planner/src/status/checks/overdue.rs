@@ -61,8 +61,8 @@ pub(crate) fn conditions(
                 || vec![remedy(model, subject, overdue.code)],
                 |wait| wait.remedies.clone(),
             );
-            let overdue =
-                Condition::new(Code::Overdue, subject.clone(), cause).with(remedies);
+            let overdue = Condition::new(Code::Overdue, subject.clone(), cause)
+                .with_remedies(remedies);
             Some(role::with_quota(input, overdue))
         })
         .collect()

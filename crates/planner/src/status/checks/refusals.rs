@@ -8,11 +8,11 @@ use crate::model::retries::{Attempts, Call, OperationKind};
 
 /// If Mesos gives no feedback, an operation counts as refused once it has been sent this many
 /// times.
-const DROPPED_AFTER_ATTEMPTS: u32 = 5;
+const MAX_UNANSWERED_ATTEMPTS: u32 = 5;
 
 /// The prefix of the Mesos master's error message when an ACL denies an operation
 /// (`Master::_accept`).
-const NOT_AUTHORIZED: &str = "Not authorized";
+const NOT_AUTHORIZED_PREFIX: &str = "Not authorized";
 
 pub(super) fn conditions(model: &Model) -> impl Iterator<Item = Condition> {
     let calls = model.retries.calls.iter();
@@ -24,14 +24,14 @@ fn condition(model: &Model, call: Call, attempts: &Attempts) -> Option<Condition
     // just have been rescinded.
     let refusal = attempts.refusal.as_ref();
     let is_denied =
-        refusal.is_some_and(|refusal| refusal.reason.contains(NOT_AUTHORIZED));
+        refusal.is_some_and(|refusal| refusal.reason.contains(NOT_AUTHORIZED_PREFIX));
     let refusal = refusal.filter(|refusal| is_denied || refusal.count > 1);
     let reason = match (call, refusal) {
         _ if !is_denied && !attempts.exceeds_normal_attempts(call) => return None,
         (_, Some(refusal)) => &refusal.reason,
         // A failed launch has its reason in the task status, which the condition `back_off` shows.
         (Call::Operation(_, OperationKind::Launch), None) => return None,
-        _ if attempts.count >= DROPPED_AFTER_ATTEMPTS => "it gives no reason",
+        _ if attempts.count >= MAX_UNANSWERED_ATTEMPTS => "it gives no reason",
         _ => return None,
     };
     let permission = match refusal {
@@ -54,14 +54,14 @@ fn condition(model: &Model, call: Call, attempts: &Attempts) -> Option<Condition
             Remedy::command("Check the backup store with", Action::CreateBackup),
         ),
         Call::ChangeMembership
-        | Call::Disarm
+        | Call::DisarmAlarm
         | Call::Downgrade
         | Call::SwitchAuthentication => {
             (Subject::Service, "etcd refuses to", etcd_remedy(model))
         }
     };
     let cause = format!("{introduction} {}: {reason}", attempts.purpose);
-    Some(Condition::new(Code::OperationRefused, subject, cause).with([remedy]))
+    Some(Condition::new(Code::OperationRefused, subject, cause).with_remedies([remedy]))
 }
 
 pub(super) fn mesos_remedy(permission: Option<&str>) -> Remedy {

@@ -7,9 +7,9 @@ use etcd_launch::SlotName;
 
 use crate::changes::replacement::{self, policy};
 use crate::health::history;
-use crate::health::member_status::DOWN_AFTER;
+use crate::health::member_status::DOWN_TIMEOUT;
 use crate::model::assessment::Assessment;
-use crate::model::finding::{HealthUncertainty, Standing, WitnessKind};
+use crate::model::finding::{HealthUncertainty, Liveness, WitnessKind};
 use crate::model::state::{ReplaceCause, ReplaceOptions};
 
 /// Returns one condition for each reason instead of for each pod, since an outage gives all members
@@ -22,8 +22,8 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     for (pod, slot) in model.state.slots().iter() {
         let is_eligible = slot.votes() && !slot.is_to_be_replaced() && !pod.is_leaving();
         if is_eligible
-            && model.status(pod).has_failed_for(DOWN_AFTER, model.clock)
-            && let Some(reason) = reason(model, pod)
+            && model.status(pod).has_failed_for(DOWN_TIMEOUT, model.clock)
+            && let Some(reason) = hold_reason(model, pod)
         {
             by_reason.entry(reason).or_default().push(pod.to_string());
         }
@@ -40,36 +40,36 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
 
 /// Returns why the automatic replacement of the pod is on hold, or `None` if it is not, as while
 /// the `service.replace_after` timer runs.
-fn reason(model: &Assessment<'_>, pod: SlotName) -> Option<String> {
+fn hold_reason(model: &Assessment<'_>, pod: SlotName) -> Option<String> {
     let slot = &model.state.slots()[pod];
-    let reason = match model.finding(pod).standing {
-        Standing::Up(WitnessKind::Executor) => "its executor sees the member serve",
-        Standing::Up(WitnessKind::Peers) => "the other members follow it as their leader",
-        Standing::Up(WitnessKind::Probe | WitnessKind::Mesos) => {
+    let reason = match model.finding(pod).liveness {
+        Liveness::Up(WitnessKind::Executor) => "its executor sees the member serve",
+        Liveness::Up(WitnessKind::Peers) => "the other members follow it as their leader",
+        Liveness::Up(WitnessKind::Probe | WitnessKind::Mesos) => {
             "the member still serves reads"
         }
-        Standing::Unconfirmed(HealthUncertainty::NotProbedYet) => {
+        Liveness::Unconfirmed(HealthUncertainty::NotProbedYet) => {
             "the scheduler has not checked the member yet"
         }
-        Standing::Unconfirmed(HealthUncertainty::AgentReturned) => {
+        Liveness::Unconfirmed(HealthUncertainty::AgentReturned) => {
             "its agent has just returned"
         }
-        Standing::Unconfirmed(HealthUncertainty::AgentUnregistered) => {
+        Liveness::Unconfirmed(HealthUncertainty::AgentUnregistered) => {
             "the new Mesos master still waits for its agent"
         }
-        Standing::Unconfirmed(HealthUncertainty::PeersConnected) => {
+        Liveness::Unconfirmed(HealthUncertainty::PeersConnected) => {
             "the other members still reach it"
         }
-        Standing::Unconfirmed(HealthUncertainty::NoWitness) => {
+        Liveness::Unconfirmed(HealthUncertainty::NoWitness) => {
             "neither an executor nor another member confirms that it is down"
         }
-        Standing::Down(_) if !history::counts_for_replacement(model, pod) => {
+        Liveness::Down(_) if !history::counts_for_replacement(model, pod) => {
             "the scheduler sees no majority of the voters serve"
         }
-        Standing::Down(_) if slot.down_since().is_none() => {
+        Liveness::Down(_) if slot.down_since().is_none() => {
             "the member is being restarted or defragmented"
         }
-        Standing::Down(_) => return obstacle_when_due(model, pod),
+        Liveness::Down(_) => return obstacle_when_due(model, pod),
     };
     Some(reason.to_owned())
 }

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use etcd_conditions::{Action, Code, Condition, Precondition, Remedy};
 
-use crate::changes::restore::saving::to_be_saved;
+use crate::changes::restore::saving::clusters_to_save;
 use crate::model::Model;
 use crate::model::state::PersistedState;
 use crate::model::time::Timestamp;
 
-const NEWER_DATA_IS_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
+const NEWER_DATA_WARNING_DURATION: Duration = Duration::from_secs(24 * 3600);
 
 /// Points operators to a safety backup that has writes which the recovered cluster lacks. The
 /// caller passes the backup's ID, because only the scheduler knows it.
-pub(super) fn newer_data(
+pub(super) fn newer_data_condition(
     state: &PersistedState,
     now: Timestamp,
     safety_backup: &str,
@@ -26,15 +26,16 @@ pub(super) fn newer_data(
         "Compare it with `backup diff {safety_backup} now`. To add the missing keys and keep later writes, run \
          `restore {safety_backup} --all-keys --only-missing`. Otherwise this warning ends after a day"
     ));
-    (now.since(saved_at) < NEWER_DATA_IS_SHOWN_FOR)
-        .then(|| Condition::of_service(Code::BackupTrouble, cause).with([remedy]))
+    (now.since(saved_at) < NEWER_DATA_WARNING_DURATION).then(|| {
+        Condition::of_service(Code::BackupTrouble, cause).with_remedies([remedy])
+    })
 }
 
 /// Returns a condition for each replaced cluster whose data is in no backup yet, naming the volumes
 /// that hold the data.
-pub(super) fn notes(model: &Model) -> impl Iterator<Item = Condition> {
+pub(super) fn unsaved_data_conditions(model: &Model) -> impl Iterator<Item = Condition> {
     let state = &model.state;
-    to_be_saved(state).map(|replaced| {
+    clusters_to_save(state).map(|replaced| {
         let copies = state.copies_of(replaced);
         let mut volumes: Vec<String> = copies.unsaved().map(|(volume, _)| format!("{} on {}", volume.pod(), volume.placement().hostname)).collect();
         volumes.dedup();
@@ -48,7 +49,7 @@ pub(super) fn notes(model: &Model) -> impl Iterator<Item = Condition> {
             Some(why) => {
                 let cause = format!("{description}. The scheduler keeps trying to save it: {why}");
                 let discard = Remedy::command("To delete it instead, run", Action::DiscardKeptData);
-                Condition::of_service(Code::UnsavedData, cause).with([discard.only_if(Precondition::DataNotNeeded)])
+                Condition::of_service(Code::UnsavedData, cause).with_remedies([discard.only_if(Precondition::DataNotNeeded)])
             }
         }
     })

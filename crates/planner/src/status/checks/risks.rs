@@ -8,14 +8,16 @@ use crate::changes::replacement;
 use crate::health::{links, quorum, risks};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::state::{NewPlace, ReplaceCause, ReplaceOptions, UnmanagedMember};
+use crate::model::state::{
+    ReplaceCause, ReplaceLocation, ReplaceOptions, UnmanagedMember,
+};
 use crate::status::remedies::hosts;
 
 pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
-    if !risks::has_members(model) {
+    if !risks::is_forming_or_formed(model) {
         return Vec::new();
     }
-    risks::unmanaged_down(model)
+    risks::disconnected_unmanaged_members(model)
         .map(unmanaged_member)
         .chain(failed_links(model))
         .chain(risks::pods_with_deleted_data(model).map(|pod| deleted_data(model, pod)))
@@ -66,14 +68,14 @@ fn data_differs(difference: Difference) -> Condition {
             )),
         ),
     };
-    Condition::of_service(Code::DataDiffers, cause).with(remedy)
+    Condition::of_service(Code::DataDiffers, cause).with_remedies(remedy)
 }
 
 /// Returns one condition for each pod whose peer port cannot be reached, describing the first link
 /// to it that fails.
 pub(super) fn failed_links(model: &Assessment<'_>) -> Vec<Condition> {
     let mut conditions: Vec<Condition> = Vec::new();
-    for link in links::failed(model) {
+    for link in links::failed_links(model) {
         let (from, to) = (link.from, link.to);
         let placement = |pod| model.placement(pod);
         let (Some(source), Some(target)) = (placement(from), placement(to)) else {
@@ -95,8 +97,8 @@ pub(super) fn failed_links(model: &Assessment<'_>) -> Vec<Condition> {
         let restart = hosts::restart_remedy(model, [from, to].into_iter());
         conditions.push(
             Condition::new(Code::PeerLinkDown, to, link.to_string())
-                .with([Remedy::new(text, [open])])
-                .with(restart),
+                .with_remedies([Remedy::new(text, [open])])
+                .with_remedies(restart),
         );
     }
     conditions
@@ -115,7 +117,7 @@ fn unmanaged_member(member: &UnmanagedMember) -> Condition {
         Subject::Member(member_id.clone()),
         cause,
     )
-    .with([Remedy::command(
+    .with_remedies([Remedy::command(
         format!("Start member {member_id}, or run"),
         Action::RemoveMember { member_id },
     )])
@@ -147,7 +149,10 @@ fn deleted_data(model: &Assessment<'_>, pod: SlotName) -> Condition {
             [action],
         )
     };
-    let remedy = match (validate(NewPlace::InPlace), validate(NewPlace::Any)) {
+    let remedy = match (
+        validate(ReplaceLocation::InPlace),
+        validate(ReplaceLocation::Any),
+    ) {
         (Ok(_), _) => copy_remedy(Action::ResetPod { pod: Pod(pod) }),
         (_, Ok(_)) => copy_remedy(Action::replace(pod)),
         (_, Err(refusal)) => {
@@ -161,5 +166,5 @@ fn deleted_data(model: &Assessment<'_>, pod: SlotName) -> Condition {
             )
         }
     };
-    condition.with([remedy])
+    condition.with_remedies([remedy])
 }

@@ -8,22 +8,23 @@ use crate::status::input::Input;
 use etcd_conditions::{Action, Code, Condition, Pod, Remedy};
 
 pub(super) fn conditions(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
-    let mut conditions = neighbours(model, facts);
+    let mut conditions = shared_role_conditions(model, facts);
     if let Some((cause, remedy)) =
         quota_shortage(&facts.role, &model.target.needs, 1, &[])
     {
         let cause = format!(
             "{cause} for another member. No member can move to another agent, and a backup's verification may wait"
         );
-        conditions.push(Condition::of_service(Code::RoleQuota, cause).with([remedy]));
+        conditions
+            .push(Condition::of_service(Code::RoleQuota, cause).with_remedies([remedy]));
     }
     conditions
 }
 
 /// Reports the members whose volumes another framework in the same role may destroy.
-fn neighbours(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
+fn shared_role_conditions(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
     // Ignore Marathon, which subscribes with the role of each group but leaves volumes alone.
-    let names = facts.role.neighbours.values().map(String::as_str);
+    let names = facts.role.other_frameworks.values().map(String::as_str);
     let names: Vec<&str> = names.filter(|name| *name != "marathon").collect();
     let mut exposed = Vec::new();
     for (pod, slot) in model.state.slots().iter() {
@@ -56,7 +57,10 @@ fn neighbours(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
         "Provide a spare agent, and move one member at a time to a new reservation: {}",
         commands.join(", then ")
     );
-    vec![Condition::of_service(Code::SharedRole, cause).with([Remedy::new(text, moves)])]
+    vec![
+        Condition::of_service(Code::SharedRole, cause)
+            .with_remedies([Remedy::new(text, moves)]),
+    ]
 }
 
 /// Returns how much of a Mesos resource one member needs, in the unit of quotas: CPUs or megabytes.
@@ -81,7 +85,7 @@ pub fn quota_shortage(
 ) -> Option<(String, Remedy)> {
     let round = |amount: f64| (amount * 1000.0).round() / 1000.0;
     role.headroom.iter().find_map(|quota| {
-        let (role, resource, unused) = (&quota.role, &quota.resource, round(quota.left));
+        let (role, resource, unused) = (&quota.role, &quota.resource, round(quota.unused));
         let already_reserved: f64 = reserved.iter().map(|needs| amount(needs, resource)).sum();
         let needed = round(amount(needs, resource) * f64::from(members) - already_reserved);
         let unit = if resource == "cpus" { "" } else { "MB of " };

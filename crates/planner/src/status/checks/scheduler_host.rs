@@ -11,17 +11,17 @@ use crate::health::{links, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::interruptions::{MIN_DOWNTIME, QUIET_PERIOD};
-use crate::model::member_status::Gap;
+use crate::model::member_status::ObservationGap;
 use crate::status::input::Input;
 
 /// How long an error of the scheduler's host is reported after it was last seen. The scheduler
 /// opens a new connection to each member within this time, so a lasting error would have recurred.
-const ERROR_EXPIRES_AFTER: Duration = Duration::from_secs(15);
+const HOST_ERROR_TTL: Duration = Duration::from_secs(15);
 
 pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
-    Vec::from_iter(match &input.trouble {
+    Vec::from_iter(match &input.host_trouble {
         Some(trouble) => Some(trouble.condition(input.model)),
-        None => pauses(input.model),
+        None => suspension_condition(input.model),
     })
 }
 
@@ -47,7 +47,7 @@ impl HostTrouble {
                         model
                             .history(*pod)
                             .interruptions
-                            .repeated(model.clock)
+                            .fault_counts(model.clock)
                             .is_some()
                     };
                     // Client checks can fail before there have been enough gaps in service to count as
@@ -83,7 +83,7 @@ impl HostTrouble {
     pub(super) fn explains_silence(&self, model: &Assessment<'_>, pod: SlotName) -> bool {
         self.affects(pod)
             && model.status(pod).gap().is_some()
-            && !model.is_witnessed_down(pod)
+            && !model.is_confirmed_down(pod)
     }
 
     /// Whether the trouble on the scheduler's host explains `outage`. It cannot explain a
@@ -120,12 +120,12 @@ pub(super) fn has_gaps_only_for_scheduler(model: &Model, pod: SlotName) -> bool 
 }
 
 fn condition(cause: String, remedy: Remedy) -> Condition {
-    Condition::of_service(Code::SchedulerHost, cause).with([remedy])
+    Condition::of_service(Code::SchedulerHost, cause).with_remedies([remedy])
 }
 
 fn resource_limit_condition(model: &Model) -> Option<Condition> {
     let (at, error) = model.observed.host.error.as_ref()?;
-    if model.clock.since(*at) > ERROR_EXPIRES_AFTER {
+    if model.clock.since(*at) > HOST_ERROR_TTL {
         return None;
     }
     let cause = format!("the scheduler cannot open connections to the members: {error}");
@@ -139,10 +139,10 @@ fn resource_limit_condition(model: &Model) -> Option<Condition> {
 /// reported only once a member has gone unchecked for a long time.
 fn overload_condition(model: &Assessment<'_>) -> Option<Condition> {
     let is_recent =
-        model.clock.since(model.observed.host.overloaded_at?) <= ERROR_EXPIRES_AFTER;
+        model.clock.since(model.observed.host.overloaded_at?) <= HOST_ERROR_TTL;
     let has_gap = model
         .pods()
-        .any(|pod| model.status(pod).gap() == Some(Gap::NoAnswer));
+        .any(|pod| model.status(pod).gap() == Some(ObservationGap::NoAnswer));
     let remedy = Remedy::manual(
         "Reduce the requests to the scheduler's API, or give the scheduler more CPU. The members keep running",
     );
@@ -152,7 +152,7 @@ fn overload_condition(model: &Assessment<'_>) -> Option<Condition> {
 
 /// Reports that the scheduler's process was recently suspended. Such a pause causes no symptoms for
 /// the members, because the checks that span it are discarded.
-fn pauses(model: &Model) -> Option<Condition> {
+fn suspension_condition(model: &Model) -> Option<Condition> {
     let host = &model.observed.host;
     let paused: Duration = host
         .pauses

@@ -16,21 +16,21 @@ use super::fixable_condition;
 
 pub(super) fn conditions(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
     [
-        access(model, facts),
-        availability(model, facts),
-        database(model),
+        access_conditions(model, facts),
+        availability_conditions(model, facts),
+        database_conditions(model),
     ]
     .concat()
 }
 
-fn database(model: &Model) -> Vec<Condition> {
+fn database_conditions(model: &Model) -> Vec<Condition> {
     let target = &model.target;
     let mut conditions = Vec::new();
     if target.keeps_history && target.tuning.auto_compaction.is_none() {
         conditions.push(fixable_condition(
             Code::NoCompaction,
             "Compaction is off, so history fills the quota and writes then fail",
-            Action::set(&[("etcd.reclaim_history", "true")]),
+            Action::set_options(&[("etcd.reclaim_history", "true")]),
         ));
     }
     conditions.extend(unsafe_compaction(target));
@@ -47,7 +47,7 @@ fn database(model: &Model) -> Vec<Condition> {
         conditions.push(fixable_condition(
             Code::DatabaseExceedsMemory,
             cause,
-            Action::set(&[("node.mem", &suggested_memory)]),
+            Action::set_options(&[("node.mem", &suggested_memory)]),
         ));
     }
     conditions
@@ -71,21 +71,21 @@ fn unsafe_compaction(target: &Target) -> Option<Condition> {
     Some(fixable_condition(
         Code::UnsafeCompaction,
         cause,
-        Action::set(&changes),
+        Action::set_options(&changes),
     ))
 }
 
 /// Reports missing access protection. TLS, client certificates and authentication are listed in
 /// this order, because each requires the previous one.
-fn access(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
+fn access_conditions(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
     let target = &model.target;
-    let mut conditions = Vec::from_iter(encryption(model, facts));
+    let mut conditions = Vec::from_iter(encryption_condition(model, facts));
     if !target.tuning.client_cert_auth {
         let cause = "Anyone who reaches a member can read and write all keys. Enable TLS and give each client a certificate (`tls issue`) first";
         conditions.push(fixable_condition(
             Code::NoClientCertificates,
             cause,
-            Action::set(&[("etcd.client_cert_auth", "true")]),
+            Action::set_options(&[("etcd.client_cert_auth", "true")]),
         ));
     }
     if !target.authentication {
@@ -93,7 +93,7 @@ fn access(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
         conditions.push(fixable_condition(
             Code::NoAuth,
             cause,
-            Action::set(&[("etcd.auth_enabled", "true")]),
+            Action::set_options(&[("etcd.auth_enabled", "true")]),
         ));
     }
     if target.user == "root" {
@@ -101,16 +101,16 @@ fn access(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
         conditions.push(fixable_condition(
             Code::RunsAsRoot,
             cause,
-            Action::set(&[("service.user", "nobody")]),
+            Action::set_options(&[("service.user", "nobody")]),
         ));
     }
     conditions
 }
 
-fn encryption(model: &Model, facts: &ComponentFacts) -> Option<Condition> {
+fn encryption_condition(model: &Model, facts: &ComponentFacts) -> Option<Condition> {
     let (target, state) = (&model.target, &model.state);
     if facts.options.signer() == Signer::Members {
-        return Some(self_signed(model, facts));
+        return Some(self_signed_condition(model, facts));
     }
     if target.tls == TlsStage::Off {
         let mut with_tls = facts.options.clone();
@@ -122,9 +122,9 @@ fn encryption(model: &Model, facts: &ComponentFacts) -> Option<Condition> {
             .any(|problem| problem.option == "scheduler.ca_key_file");
         let enable = ("etcd.tls_enabled", "true");
         let fix = if lacks_ca_key {
-            facts.set_at_start(&[enable, facts.new_ca_key()])
+            facts.startup_options_action(&[enable, facts.new_ca_key_option()])
         } else {
-            Action::set(&[enable])
+            Action::set_options(&[enable])
         };
         return Some(fixable_condition(
             Code::NoTls,
@@ -144,12 +144,12 @@ fn encryption(model: &Model, facts: &ComponentFacts) -> Option<Condition> {
 
 /// Warns about self-signed certificates, and advises the next step towards a CA. TLS has to be
 /// disabled first, because the CA can change only while no member has certificates.
-fn self_signed(model: &Model, facts: &ComponentFacts) -> Condition {
+fn self_signed_condition(model: &Model, facts: &ComponentFacts) -> Condition {
     let (target, state) = (&model.target, &model.state);
     let (instruction, fix) = if target.tls != TlsStage::Off {
         (
             "To change to a CA, disable TLS first",
-            Action::set(&[("etcd.tls_enabled", "false")]),
+            Action::set_options(&[("etcd.tls_enabled", "false")]),
         )
     } else if state
         .launch_configs()
@@ -162,7 +162,7 @@ fn self_signed(model: &Model, facts: &ComponentFacts) -> Condition {
     } else {
         (
             "TLS is off; change to a CA before you enable it",
-            facts.set_at_start(&[("etcd.use_auto_tls", "false")]),
+            facts.startup_options_action(&[("etcd.use_auto_tls", "false")]),
         )
     };
     fixable_condition(
@@ -172,7 +172,7 @@ fn self_signed(model: &Model, facts: &ComponentFacts) -> Condition {
     )
 }
 
-fn availability(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
+fn availability_conditions(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
     let (target, state) = (&model.target, &model.state);
     let mut zones: BTreeMap<Option<&str>, Vec<SlotName>> = BTreeMap::new();
     for (pod, slot) in state.slots().iter().filter(|(pod, _)| !pod.is_leaving()) {
@@ -188,7 +188,7 @@ fn availability(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
         conditions.push(fixable_condition(
             Code::OneMember,
             "A single member tolerates no failure",
-            Action::set(&[("node.count", "3")]),
+            Action::set_options(&[("node.count", "3")]),
         ));
     } else if let Some((zone, pods)) = zones
         .iter()
@@ -223,17 +223,17 @@ fn state_on_one_disk(model: &Model, facts: &ComponentFacts) -> Option<Condition>
     }
     .to_owned();
     let mut options = vec![("scheduler.zookeeper", "ZK_URL")];
-    let ((key_option, key), keep_key_advice) = facts.current_ca_key();
+    let ((key_option, key), keep_key_advice) = facts.current_ca_key_option();
     let has_cas = model.target.tls.has_certificates()
         && facts.options.signer() == Signer::Scheduler;
-    if has_cas && !facts.rebuild.has_key {
+    if has_cas && !facts.rebuild.has_encryption_key {
         options.insert(0, (key_option, &key));
         cause = format!("{cause}. {keep_key_advice}");
     }
     Some(fixable_condition(
         Code::StateOnOneDisk,
         cause,
-        facts.set_at_start(&options),
+        facts.startup_options_action(&options),
     ))
 }
 
@@ -241,7 +241,7 @@ fn state_on_one_disk(model: &Model, facts: &ComponentFacts) -> Option<Condition>
 impl ComponentFacts {
     /// Returns the option that names the CA encryption key, and a placeholder for its value. The
     /// DC/OS package has no option for a key file, so it takes a URL.
-    pub(super) fn new_ca_key(&self) -> (&'static str, &'static str) {
+    pub(super) fn new_ca_key_option(&self) -> (&'static str, &'static str) {
         if self.process.is_on_dcos {
             ("etcd.tls_ca_key_uri", "KEY_URL")
         } else {
@@ -251,9 +251,9 @@ impl ComponentFacts {
 
     /// Returns the option and value that keep the current CA encryption key, and a sentence that
     /// asks the operator to keep it. With any other key, no member could start again.
-    pub(super) fn current_ca_key(&self) -> ((&'static str, String), String) {
+    pub(super) fn current_ca_key_option(&self) -> ((&'static str, String), String) {
         let file = self.certificates.default_key_file.display().to_string();
-        let (option, placeholder) = self.new_ca_key();
+        let (option, placeholder) = self.new_ca_key_option();
         if self.process.is_on_dcos {
             let step = format!(
                 "Keep the current key: serve the scheduler's file {file} at {placeholder} first"
@@ -265,8 +265,8 @@ impl ComponentFacts {
     }
 
     /// Returns the action that sets options which take effect only when the scheduler starts.
-    pub(super) fn set_at_start(&self, options: &[(&str, &str)]) -> Action {
-        match Action::set(options) {
+    pub(super) fn startup_options_action(&self, options: &[(&str, &str)]) -> Action {
+        match Action::set_options(options) {
             Action::SetOptions { options } if !self.process.is_on_dcos => {
                 Action::RestartScheduler { options }
             }

@@ -20,5 +20,8 @@ fn condition(model: &Model, pod: SlotName, fsync_ms: u64) -> Option<Condition> {
     let remedy = format!(
         "Stop other work on the disk of agent {host}, or give members dedicated disks with node.disk_type"
     );
-    Some(Condition::new(Code::SlowDisk, pod, cause).with([Remedy::manual(remedy)]))
+    Some(
+        Condition::new(Code::SlowDisk, pod, cause)
+            .with_remedies([Remedy::manual(remedy)]),
+    )
 }

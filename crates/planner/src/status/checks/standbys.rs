@@ -5,14 +5,19 @@ use etcd_conditions::{Action, Code, Condition, Remedy};
 use crate::status::facts::ComponentFacts;
 
 pub(super) fn conditions(facts: &ComponentFacts) -> Vec<Condition> {
-    [restarts(facts), standby_files(facts), standbys(facts)].concat()
+    [
+        needed_restarts(facts),
+        standby_readiness_conditions(facts),
+        takeover_conditions(facts),
+    ]
+    .concat()
 }
 
 fn restart_condition(code: Code, cause: String, instruction: &str) -> Condition {
     let restart = Action::Shell {
         command: "systemctl restart etcd-mesos".to_owned(),
     };
-    Condition::of_service(code, cause).with([
+    Condition::of_service(code, cause).with_remedies([
         Remedy::manual(instruction),
         Remedy::command("There, run", restart),
     ])
@@ -21,7 +26,7 @@ fn restart_condition(code: Code, cause: String, instruction: &str) -> Condition 
 /// Reports the schedulers whose options file or binary has changed since they started. Standbys are
 /// listed, and should be restarted, first, because the standby that takes over applies the files
 /// that it read at its start.
-fn restarts(facts: &ComponentFacts) -> Vec<Condition> {
+fn needed_restarts(facts: &ComponentFacts) -> Vec<Condition> {
     let standbys = facts.standbys.iter().map(|standby| {
         (
             format!("the standby ({})", standby.label),
@@ -61,7 +66,7 @@ fn is_newer(version: &str, than: &str) -> bool {
     numbers(version) > numbers(than)
 }
 
-fn standbys(facts: &ComponentFacts) -> Vec<Condition> {
+fn takeover_conditions(facts: &ComponentFacts) -> Vec<Condition> {
     let (standbys, own_version) = (&facts.standbys, facts.process.version);
     let mut conditions = Vec::new();
     let mut add = |code, cause: String, instruction: &str| {
@@ -116,7 +121,7 @@ fn standbys(facts: &ComponentFacts) -> Vec<Condition> {
     conditions
 }
 
-fn standby_files(facts: &ComponentFacts) -> Vec<Condition> {
+fn standby_readiness_conditions(facts: &ComponentFacts) -> Vec<Condition> {
     let mut conditions = Vec::new();
     for report in &facts.standbys {
         let (label, problems) = (&report.label, &report.problems);
@@ -136,17 +141,18 @@ fn standby_files(facts: &ComponentFacts) -> Vec<Condition> {
             };
             conditions.push(
                 Condition::of_service(Code::StandbyNotReady, cause)
-                    .with([Remedy::manual(remedy)]),
+                    .with_remedies([Remedy::manual(remedy)]),
             );
         }
-        if !report.other_secrets.is_empty() {
+        if !report.differing_secrets.is_empty() {
             let cause = format!(
                 "The standby ({label}) has other secrets in {}",
-                report.other_secrets.join(", ")
+                report.differing_secrets.join(", ")
             );
             conditions.push(
-                Condition::of_service(Code::SecretsDiffer, cause)
-                    .with([Remedy::manual("Copy the right file to the other host")]),
+                Condition::of_service(Code::SecretsDiffer, cause).with_remedies([
+                    Remedy::manual("Copy the right file to the other host"),
+                ]),
             );
         }
     }

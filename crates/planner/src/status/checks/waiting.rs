@@ -12,24 +12,24 @@ use crate::changes::update;
 use crate::changes::volumes::retained;
 use crate::health::planned;
 use crate::model::Model;
-use crate::model::adoption::NotAdopted;
+use crate::model::adoption::AdoptionRefusal;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::PlanName;
 use crate::model::state::VolumeFault;
-use crate::model::state::{NewPlace, Slot};
+use crate::model::state::{ReplaceLocation, Slot};
 use crate::placement::placing::fit;
 use crate::status::input::{Control, Input};
-use crate::waiting::{RetainedVolume, WaitingReason, silent_with_restored_cas};
+use crate::waiting::{RetainedVolume, WaitingReason, restored_cas_cause_and_remedies};
 
 pub(super) fn condition(
     subject: impl Into<Subject>,
     reason: &WaitingReason,
 ) -> Condition {
     let (cause, remedies) = reason.cause_and_remedies();
-    Condition::new(reason.condition_code(), subject, cause).with(remedies)
+    Condition::new(reason.condition_code(), subject, cause).with_remedies(remedies)
 }
 
-pub(super) fn of_service(input: &Input<'_>) -> Vec<Condition> {
+pub(super) fn service_conditions(input: &Input<'_>) -> Vec<Condition> {
     let (model, Some(reason)) = (input.model, &input.facts.service_waiting) else {
         return Vec::new();
     };
@@ -43,10 +43,12 @@ pub(super) fn of_service(input: &Input<'_>) -> Vec<Condition> {
             )];
         }
         WaitingReason::NotAdopted {
-            why: NotAdopted::CasMissing(framework),
+            why: AdoptionRefusal::CasMissing(framework),
         } if model.inventory.has_restored_cas => {
-            let (cause, remedies) = silent_with_restored_cas(framework);
-            return vec![Condition::of_service(Code::NotAdopted, cause).with(remedies)];
+            let (cause, remedies) = restored_cas_cause_and_remedies(framework);
+            return vec![
+                Condition::of_service(Code::NotAdopted, cause).with_remedies(remedies),
+            ];
         }
         WaitingReason::NotConnected { .. } => Some(Remedy::manual(
             "Check the Mesos masters, and the option scheduler.masters",
@@ -60,11 +62,11 @@ pub(super) fn of_service(input: &Input<'_>) -> Vec<Condition> {
         )),
         _ => None,
     };
-    vec![condition(Subject::Service, reason).with(remedy)]
+    vec![condition(Subject::Service, reason).with_remedies(remedy)]
 }
 
 /// Returns the conditions for the waiting reasons of whole plans and phases.
-pub(super) fn of_plans(input: &Input<'_>) -> Vec<Condition> {
+pub(super) fn plan_conditions(input: &Input<'_>) -> Vec<Condition> {
     let mut conditions = Vec::new();
     for plan in input.plans.iter().filter(|plan| plan.is_active()) {
         for reason in plan.waiting_reasons() {
@@ -76,25 +78,25 @@ pub(super) fn of_plans(input: &Input<'_>) -> Vec<Condition> {
     conditions
 }
 
-pub(super) fn of_retained_volumes(input: &Input<'_>) -> Vec<Condition> {
+pub(super) fn retained_volume_conditions(input: &Input<'_>) -> Vec<Condition> {
     retained::awaiting_operator(input.model)
-        .map(|volume| of_volume(&volume))
+        .map(|volume| volume_condition(&volume))
         .collect()
 }
 
-pub(super) fn of_volume(volume: &RetainedVolume) -> Condition {
+pub(super) fn volume_condition(volume: &RetainedVolume) -> Condition {
     let (cause, remedies) = volume.cause_and_remedies();
-    Condition::new(volume.code(), volume.pod, cause).with(remedies)
+    Condition::new(volume.code(), volume.pod, cause).with_remedies(remedies)
 }
 
-pub(super) fn of_pods(input: &Input<'_>) -> Vec<Condition> {
+pub(super) fn pod_conditions(input: &Input<'_>) -> Vec<Condition> {
     let mut conditions = Vec::new();
     for (pod, reason) in input.waiting {
         let is_about_outdated_state = input.control == Control::OutdatedState
             && matches!(reason, WaitingReason::LaterClusterRuns { .. });
         if input.control.is_state_trusted() || is_about_outdated_state {
             conditions.extend(
-                of_pod(input.model, *pod, reason)
+                pod_condition(input.model, *pod, reason)
                     .map(|wait| role::with_quota(input, wait)),
             );
         }
@@ -102,7 +104,7 @@ pub(super) fn of_pods(input: &Input<'_>) -> Vec<Condition> {
     conditions
 }
 
-fn of_pod(
+fn pod_condition(
     model: &Assessment<'_>,
     pod: SlotName,
     reason: &WaitingReason,
@@ -117,7 +119,7 @@ fn of_pod(
         | Code::UpdateFailed => return None,
         Code::NoRoomToGrow | Code::NoPlaceToMove | Code::CannotMove => {
             let (cause, remedies) = reason.cause_and_remedies();
-            let cause = update::changed_options::append_to(
+            let cause = update::changed_options::append_to_cause(
                 &cause,
                 &model.state,
                 &model.target,
@@ -126,7 +128,8 @@ fn of_pod(
             with_remedies(
                 model,
                 pod,
-                Condition::new(reason.condition_code(), pod, cause).with(remedies),
+                Condition::new(reason.condition_code(), pod, cause)
+                    .with_remedies(remedies),
             )
         }
         // If a restore has no data source, mounting the disk would not help: no member is launched
@@ -262,7 +265,7 @@ pub(super) fn with_remedies(
         Code::NoPlaceToMove => vec![cancel("Free up capacity on an agent")],
         _ => Vec::new(),
     };
-    condition.with(remedies)
+    condition.with_remedies(remedies)
 }
 
 /// Whether the pod's failures are still few and recent enough to need no remedy. A relaunch usually
@@ -280,7 +283,7 @@ fn is_replaced_in_place(model: &Model, pod: SlotName) -> bool {
         .slots()
         .get(pod)
         .and_then(|slot| slot.replacement().request());
-    request.is_some_and(|request| request.how.place == NewPlace::InPlace)
+    request.is_some_and(|request| request.how.place == ReplaceLocation::InPlace)
 }
 
 /// Whether the pod is launching the new member that an update has created. The update fails after

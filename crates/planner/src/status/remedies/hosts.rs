@@ -14,7 +14,7 @@ use crate::model::state::{Placement, Slot, VolumeFault};
 
 /// How long offers may lack a volume before its agent is assumed to have forgotten the reservation.
 /// The first offers after a task has ended may still lack the volume.
-const VOLUME_IS_OFFERED_WITHIN: Duration = Duration::from_secs(10);
+const VOLUME_OFFER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether a restore is in progress that has not replaced the current cluster yet. Such a restore
 /// already is the remedy for lost data.
@@ -26,7 +26,7 @@ pub(crate) fn is_being_restored(model: &Assessment<'_>) -> bool {
 }
 
 /// Returns the remedies that may make the data on these pods' volumes usable again.
-pub(crate) fn repairs(
+pub(crate) fn volume_repair_remedies(
     model: &Assessment<'_>,
     pods: impl IntoIterator<Item = SlotName>,
 ) -> Vec<Remedy> {
@@ -46,18 +46,18 @@ pub(crate) fn repairs(
                 continue;
             }
             Some(VolumeFault::Missing)
-                if is_not_offered(model, pod, VOLUME_IS_OFFERED_WITHIN) =>
+                if is_not_offered(model, pod, VOLUME_OFFER_TIMEOUT) =>
             {
                 forgotten_reservations.push((pod, placement));
                 "If only a disk is missing, mount it"
             }
             Some(VolumeFault::Missing) => "Mount the disk with the missing data",
         };
-        remedies.push(repair(model, pod, &placement.hostname, instruction));
+        remedies.push(repair_remedy(model, pod, &placement.hostname, instruction));
     }
     // Advise salvaging only without a quorum. A cluster with a quorum has every write, and a
     // restore would lose the newest ones.
-    let salvage = match salvage(&forgotten_reservations) {
+    let salvage = match salvage_remedy(&forgotten_reservations) {
         Some(_) if model.has_quorum() => None,
         advice => advice,
     };
@@ -72,13 +72,18 @@ fn placement_with_data(model: &Model, pod: SlotName) -> Option<&Placement> {
             .membership()
             .enrolled()
             .is_some_and(|member| member.started);
-        !slot.notes().host_gone && (slot.votes() || has_started)
+        !slot.reservation_flags().host_gone && (slot.votes() || has_started)
     };
     let slot = model.state.slots().get(pod).filter(may_vote);
     slot?.placement()
 }
 
-fn repair(model: &Model, pod: SlotName, host: &Hostname, instruction: &str) -> Remedy {
+fn repair_remedy(
+    model: &Model,
+    pod: SlotName,
+    host: &Hostname,
+    instruction: &str,
+) -> Remedy {
     // Do not advise a restart on an unreachable agent. It would be refused, which would hide the
     // remedies that follow.
     if model.is_unreachable(pod) {
@@ -93,7 +98,7 @@ fn repair(model: &Model, pod: SlotName, host: &Hostname, instruction: &str) -> R
 }
 
 /// Returns advice on how to salvage the data of reservations that their agents have forgotten.
-fn salvage(forgotten_reservations: &[(SlotName, &Placement)]) -> Option<Remedy> {
+fn salvage_remedy(forgotten_reservations: &[(SlotName, &Placement)]) -> Option<Remedy> {
     let directory = |placement: &Placement| {
         // In directory names, Mesos replaces the slashes of a role with spaces.
         let role = placement
@@ -145,14 +150,14 @@ pub(crate) fn as_last_resort(mut remedies: Vec<Remedy>) -> Vec<Remedy> {
 
 /// Advises declaring the pod's host gone if its agent is away and its member does not respond.
 /// Returns `None` if the host is already declared gone, or the `recovery` plan is paused.
-pub(crate) fn if_host_is_lost(model: &Model, pod: SlotName) -> Option<Remedy> {
+pub(crate) fn lost_host_remedy(model: &Model, pod: SlotName) -> Option<Remedy> {
     let placement = model.placement(pod)?;
     let responds = model.responds(pod);
     let may_be_lost = is_host_away(model, pod) && !responds;
     if !may_be_lost || placement.notes.host_gone || is_recovery_paused(model) {
         return None;
     }
-    Some(declare_gone(&placement.hostname))
+    Some(declare_gone_remedy(&placement.hostname))
 }
 
 /// Whether the whole `recovery` plan is paused. Operators pause it before they switch hosts off, so
@@ -163,7 +168,7 @@ pub(crate) fn is_recovery_paused(model: &Model) -> bool {
 }
 
 /// Returns the remedy that declares a permanently lost host gone.
-pub(crate) fn declare_gone(host: &Hostname) -> Remedy {
+pub(crate) fn declare_gone_remedy(host: &Hostname) -> Remedy {
     let gone = Action::AgentGone {
         host: host.0.clone(),
     };
@@ -176,7 +181,7 @@ pub(crate) fn declare_gone(host: &Hostname) -> Remedy {
 
 /// How long a member has to be silent before it is suspected of hanging. An election, or the start
 /// of a member with little data, takes less time.
-const MAY_HANG_AFTER: Duration = Duration::from_secs(30);
+const HANG_SUSPICION_DELAY: Duration = Duration::from_secs(30);
 
 /// Advises restarting one of `pods` if its member may be hanging. The member with the oldest task
 /// is chosen, so repeated advice reaches each member in turn.
@@ -184,7 +189,7 @@ pub(crate) fn restart_remedy(
     model: &Assessment<'_>,
     pods: impl Iterator<Item = SlotName>,
 ) -> Option<Remedy> {
-    let is_long_ago = |since| model.clock.since(since) >= MAY_HANG_AFTER;
+    let is_long_ago = |since| model.clock.since(since) >= HANG_SUSPICION_DELAY;
     let silent =
         pods.filter(|pod| model.seen(*pod).silent_since().is_some_and(is_long_ago));
     // During an adoption, skip pods that were already restarted in this outage. The scheduler does
@@ -207,11 +212,11 @@ pub(crate) fn restart_remedy(
         .slots()
         .get(pod)
         .is_some_and(|slot| slot.restart().is_some());
-    (!is_requested).then(|| restart_if_hanging(pod))
+    (!is_requested).then(|| hanging_member_remedy(pod))
 }
 
 /// Advises restarting this pod if its log shows no progress.
-pub(crate) fn restart_if_hanging(pod: SlotName) -> Remedy {
+pub(crate) fn hanging_member_remedy(pod: SlotName) -> Remedy {
     let pod = Pod(pod);
     let (logs, restart) = (Action::logs(pod.0), Action::RestartPod { pod });
     Remedy::new(

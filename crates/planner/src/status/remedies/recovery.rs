@@ -7,7 +7,7 @@ use etcd_launch::SlotName;
 
 use super::hosts;
 use crate::changes::lifecycle::backup_comparison::{
-    self, BACKUP_READ_DEADLINE, Uncertainty,
+    self, BACKUP_READ_DEADLINE, BackupUncertainty,
 };
 use crate::changes::lifecycle::choice::{self, ChoiceStep};
 use crate::changes::lifecycle::reseed;
@@ -21,24 +21,24 @@ use crate::health::{links, quorum};
 use crate::model::Model;
 use crate::model::state::VolumeFault;
 
-pub(crate) const WAITING_FOR_MEMBERS: &str =
+pub(crate) const WAITING_FOR_MEMBERS_MESSAGE: &str =
     "Waiting up to 1 min to see which member has the newest data";
 
 /// The placeholder for a backup that the operator has to choose.
-const ANY_BACKUP: &str = "BACKUP";
+const BACKUP_PLACEHOLDER: &str = "BACKUP";
 
 /// Returns the remedies for a permanently lost quorum: the command that recovers the newest data,
 /// or what has to happen first.
 pub(crate) fn remedies(model: &Model) -> Vec<Remedy> {
     let ranking = copies::rank(model);
     let choice = choice::choose(model, &model.state, &ranking);
-    let recovery = match (choice.absent, choice.step) {
-        (Some(volume), _) => bring_back(model, volume),
+    let recovery = match (choice.unreachable_volume, choice.step) {
+        (Some(volume), _) => absent_volume_remedies(model, volume),
         (
             None,
             ChoiceStep::Start { .. } | ChoiceStep::StartFrom(_) | ChoiceStep::Wait,
         ) => {
-            vec![Remedy::manual(WAITING_FOR_MEMBERS)]
+            vec![Remedy::manual(WAITING_FOR_MEMBERS_MESSAGE)]
         }
         (
             None,
@@ -47,33 +47,38 @@ pub(crate) fn remedies(model: &Model) -> Vec<Remedy> {
                 uncertainty,
             },
         ) => match uncertainty {
-            None => recover(model, &ranking, newest),
+            None => best_copy_remedies(model, &ranking, newest),
             // With no other copy, go straight to the restore advice, which itself says that the
             // backup store has to be repaired.
-            Some(Uncertainty::Unreadable(_)) if newest.is_none() => {
-                recover(model, &ranking, None)
+            Some(BackupUncertainty::Unreadable(_)) if newest.is_none() => {
+                best_copy_remedies(model, &ranking, None)
             }
-            Some(why @ (Uncertainty::Reading | Uncertainty::Unreadable(_))) => {
-                vec![uncertain_backups(why, newest)]
+            Some(
+                why @ (BackupUncertainty::Reading | BackupUncertainty::Unreadable(_)),
+            ) => {
+                vec![uncertain_backups_remedy(why, newest)]
             }
-            Some(why @ (Uncertainty::Overdue | Uncertainty::UnstoredChanges(_))) => {
-                let recovery = recover(model, &ranking, newest);
-                let mut remedies = vec![uncertain_backups(why, newest)];
+            Some(
+                why
+                @ (BackupUncertainty::Overdue | BackupUncertainty::UnstoredChanges(_)),
+            ) => {
+                let recovery = best_copy_remedies(model, &ranking, newest);
+                let mut remedies = vec![uncertain_backups_remedy(why, newest)];
                 remedies.extend(hosts::as_last_resort(recovery));
                 remedies
             }
         },
     };
-    save_deleted_files(model)
+    deleted_files_remedy(model)
         .into_iter()
         .chain(recovery)
-        .chain(start_over(model, &ranking))
+        .chain(reinstall_remedy(model, &ranking))
         .collect()
 }
 
 /// Advises uninstalling and starting again if an adoption finds no sign that the cluster ever had a
 /// leader. The persisted state may have been lost before the initial members had met.
-fn start_over(model: &Model, ranking: &Ranking) -> Option<Remedy> {
+fn reinstall_remedy(model: &Model, ranking: &Ranking) -> Option<Remedy> {
     // Hosts that are gone can be ignored if they are a minority, because a minority cannot have
     // committed anything by itself.
     let (gone, others): (Vec<_>, Vec<_>) =
@@ -91,20 +96,20 @@ fn start_over(model: &Model, ranking: &Ranking) -> Option<Remedy> {
     Some(Remedy::new(text, [uninstall]).only_if(Precondition::NeverHadData))
 }
 
-fn bring_back(model: &Model, volume: &CopyVolume) -> Vec<Remedy> {
+fn absent_volume_remedies(model: &Model, volume: &CopyVolume) -> Vec<Remedy> {
     let (pod, host) = (volume.pod, &volume.host);
     if !volume.is_retained {
         let first =
             format!("Bring back the host of {pod} first, which may have the newest data");
         let mut remedies = vec![Remedy::manual(first)];
-        remedies.extend(hosts::if_host_is_lost(model, pod));
+        remedies.extend(hosts::lost_host_remedy(model, pod));
         return remedies;
     }
     vec![
         Remedy::manual(format!(
             "Bring back host {host} first, whose volume of {pod} may have the newest data"
         )),
-        hosts::declare_gone(host),
+        hosts::declare_gone_remedy(host),
     ]
 }
 
@@ -123,7 +128,7 @@ pub(crate) fn command(
             };
             // If members remain, advise restoring without saving their data, because they may be
             // too few for a complete safety backup.
-            let mut volumes = ranking.readable().filter_map(KnownCopy::in_place);
+            let mut volumes = ranking.readable().filter_map(KnownCopy::live_data_volume);
             let has_member = model.state.cluster().is_formed()
                 && volumes.any(|volume| !volume.is_retained);
             if has_member {
@@ -136,7 +141,7 @@ pub(crate) fn command(
             let pod = Pod(volume.pod);
             let is_source = match reseed::source(model, ranking, volume.pod) {
                 Some(source) => source == copy,
-                None => copy.in_place().is_some() && !volume.is_retained,
+                None => copy.live_data_volume().is_some() && !volume.is_retained,
             };
             if is_source {
                 validate_reseed(model, volume.pod, &[]).map(|()| Action::Reseed { pod })
@@ -149,9 +154,13 @@ pub(crate) fn command(
     }
 }
 
-fn recover(model: &Model, ranking: &Ranking, best: Option<&KnownCopy>) -> Vec<Remedy> {
+fn best_copy_remedies(
+    model: &Model,
+    ranking: &Ranking,
+    best: Option<&KnownCopy>,
+) -> Vec<Remedy> {
     let is_current = |copy: &KnownCopy| {
-        let current = model.state.known_cluster();
+        let current = model.state.formed_cluster_id();
         current.is_none() || copy.cluster == current
     };
     let has_volume = ranking.readable().any(|copy| copy.volume().is_some());
@@ -165,7 +174,7 @@ fn recover(model: &Model, ranking: &Ranking, best: Option<&KnownCopy>) -> Vec<Re
     };
 
     let remedy = match best {
-        None => without_copy(model),
+        None => manual_restore_remedy(model),
         Some(copy) => command(model, ranking, copy).map(|action| {
             let introduction = match action {
                 Action::SaveVolume { .. } => "Save the remaining data as a backup, to restore that afterwards:",
@@ -179,14 +188,16 @@ fn recover(model: &Model, ranking: &Ranking, best: Option<&KnownCopy>) -> Vec<Re
     };
     let mut remedies = match remedy {
         Ok(remedy) => vec![remedy],
-        Err(RestoreRefusal::DataUnusable(_)) if let Ok(remedy) = without_copy(model) => {
+        Err(RestoreRefusal::DataUnusable(_))
+            if let Ok(remedy) = manual_restore_remedy(model) =>
+        {
             vec![remedy]
         }
         Err(refusal) => {
             let text = format!("The cluster cannot be recovered yet: {refusal}");
             let lost_host_remedies = model
                 .pods()
-                .filter_map(|pod| hosts::if_host_is_lost(model, pod));
+                .filter_map(|pod| hosts::lost_host_remedy(model, pod));
             return [Remedy::manual(text)]
                 .into_iter()
                 .chain(lost_host_remedies)
@@ -198,12 +209,12 @@ fn recover(model: &Model, ranking: &Ranking, best: Option<&KnownCopy>) -> Vec<Re
             "The copies of different clusters cannot be compared, so their order follows the hosts' clocks",
         ));
     }
-    remedies.extend(damaged_volume(model));
+    remedies.extend(damaged_volume_remedy(model));
     remedies
 }
 
 /// Advises restoring a backup that the operator chooses, because no known copy can be recommended.
-fn without_copy(model: &Model) -> Result<Remedy, RestoreRefusal> {
+fn manual_restore_remedy(model: &Model) -> Result<Remedy, RestoreRefusal> {
     // If all volumes are empty, advise restoring without a safety backup when the normal restore is
     // refused. A pod whose volume no new member reads would block the safety backup, although it
     // has nothing to save.
@@ -220,25 +231,26 @@ fn without_copy(model: &Model) -> Result<Remedy, RestoreRefusal> {
     };
     Ok(match backup_comparison::validate(model, None) {
         _ if model.state.lifecycle().lacks_source() => {
-            Remedy::command("It waits for a backup. Start", restore(ANY_BACKUP))
+            Remedy::command("It waits for a backup. Start", restore(BACKUP_PLACEHOLDER))
         }
-        Err(Uncertainty::Unreadable(why)) => Remedy::command(
+        Err(BackupUncertainty::Unreadable(why)) => Remedy::command(
             format!("The newest backup cannot be read: {why}. Repair that, then run"),
             restore("latest"),
         ),
-        Err(_) => {
-            Remedy::command("Choose a backup or a snapshot file:", restore(ANY_BACKUP))
-        }
+        Err(_) => Remedy::command(
+            "Choose a backup or a snapshot file:",
+            restore(BACKUP_PLACEHOLDER),
+        ),
         Ok(()) => Remedy::command(
             "The store has no usable backup of this cluster, so choose another one or a snapshot file:",
-            restore(ANY_BACKUP),
+            restore(BACKUP_PLACEHOLDER),
         ),
     })
 }
 
 /// Advises taking a backup first if a member runs on deleted files, because its etcd process is the
 /// only holder of that data.
-fn save_deleted_files(model: &Model) -> Option<Remedy> {
+fn deleted_files_remedy(model: &Model) -> Option<Remedy> {
     let is_only_in_memory =
         |pod: &SlotName| links::is_data_deleted(model, *pod) && model.responds(*pod);
     let pod = model.pods().find(is_only_in_memory)?;
@@ -249,7 +261,7 @@ fn save_deleted_files(model: &Model) -> Option<Remedy> {
 
 /// Points out that a damaged volume may hold newer data. A damaged WAL leaves the database
 /// readable, but it is read only by the next executor on that volume.
-fn damaged_volume(model: &Model) -> Option<Remedy> {
+fn damaged_volume_remedy(model: &Model) -> Option<Remedy> {
     let is_damaged =
         |pod: &SlotName| model.state.volume_fault(*pod) == Some(VolumeFault::Damaged);
     let pod = model.pods().find(is_damaged)?;
@@ -260,25 +272,28 @@ fn damaged_volume(model: &Model) -> Option<Remedy> {
 
 /// Returns the advice while it is unknown whether a backup has the newest data: what the scheduler
 /// is waiting for, or what an operator has to do first.
-fn uncertain_backups(uncertainty: Uncertainty<'_>, best: Option<&KnownCopy>) -> Remedy {
+fn uncertain_backups_remedy(
+    uncertainty: BackupUncertainty<'_>,
+    best: Option<&KnownCopy>,
+) -> Remedy {
     let pod = best.and_then(KnownCopy::volume).map(|volume| volume.pod);
     Remedy::manual(match (uncertainty, pod) {
-        (Uncertainty::Reading, None) => "Looking for the newest backup".to_owned(),
-        (Uncertainty::Reading, Some(pod)) => {
+        (BackupUncertainty::Reading, None) => "Looking for the newest backup".to_owned(),
+        (BackupUncertainty::Reading, Some(pod)) => {
             format!("Reading the newest backup, to compare it with the data of {pod}")
         }
-        (Uncertainty::Overdue, _) => format!(
+        (BackupUncertainty::Overdue, _) => format!(
             "The newest backup may have the newest data, and has not been read within {} s. The scheduler keeps \
                  reading it. If `backup list` does not answer, repair the backup store",
             BACKUP_READ_DEADLINE.as_secs()
         ),
-        (Uncertainty::Unreadable(why), None) => {
+        (BackupUncertainty::Unreadable(why), None) => {
             format!("Bring back the backup store first: {why}")
         }
-        (Uncertainty::Unreadable(why), Some(pod)) => format!(
+        (BackupUncertainty::Unreadable(why), Some(pod)) => format!(
             "Bring back the backup store first, which may have newer data than {pod}: {why}"
         ),
-        (Uncertainty::UnstoredChanges(why), _) => format!(
+        (BackupUncertainty::UnstoredChanges(why), _) => format!(
             "Free space in the backup store, or repair it, and do not restart the scheduler. It has recorded \
                  changes that may be the newest data, and cannot store them: {why}"
         ),

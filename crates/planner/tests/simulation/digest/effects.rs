@@ -14,7 +14,8 @@ pub(super) fn arguments(effect: &Effect) -> Value {
             operations,
             ..
         } => {
-            let operations: Vec<Value> = operations.iter().map(operation).collect();
+            let operations: Vec<Value> =
+                operations.iter().map(operation_arguments).collect();
             json!([offer_id.0, operations])
         }
         Effect::Release {
@@ -26,7 +27,7 @@ pub(super) fn arguments(effect: &Effect) -> Value {
         } => {
             json!([
                 offer_id.0,
-                reservation(placement),
+                describe_reservation(placement),
                 has_volume,
                 shown.to_string()
             ])
@@ -118,27 +119,27 @@ pub(super) fn arguments(effect: &Effect) -> Value {
     }
 }
 
-fn operation(operation: &OfferOperation) -> Value {
+fn operation_arguments(operation: &OfferOperation) -> Value {
     match operation {
         OfferOperation::Reserve(placement) | OfferOperation::CreateVolume(placement) => {
-            reservation(placement)
+            describe_reservation(placement)
         }
         OfferOperation::ReserveMore { id, placement, .. }
         | OfferOperation::UnreserveSurplus { id, placement, .. }
         | OfferOperation::ResizeVolume { id, placement, .. } => {
-            json!([id.0, reservation(placement)])
+            json!([id.0, describe_reservation(placement)])
         }
         OfferOperation::Launch(order) => json!([
             order.task_id.0,
             order.executor_id.0,
-            reservation(&order.placement),
+            describe_reservation(&order.placement),
             etcd_version(&order.programs),
             order.spec
         ]),
     }
 }
 
-fn reservation(placement: &Placement) -> Value {
+fn describe_reservation(placement: &Placement) -> Value {
     let needs = &placement.needs;
     json!(format!(
         "{} {} {}: {} CPUs, {} of memory, {} of disk, ports {} and {}",

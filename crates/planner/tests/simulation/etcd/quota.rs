@@ -18,7 +18,7 @@ pub(crate) struct Space {
 
 impl Cluster {
     /// Simulates clients that overwrite keys until the history fills the quota.
-    pub(crate) fn fill(&mut self, quota_bytes: u64) {
+    pub(crate) fn fill_quota(&mut self, quota_bytes: u64) {
         self.space.quota_bytes = Some(quota_bytes);
         self.space.history_bytes = quota_bytes;
     }
@@ -39,7 +39,7 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn takes_writes(&self) -> bool {
+    pub(crate) fn accepts_writes(&self) -> bool {
         self.leader.is_some() && self.space.alarm.is_none()
     }
 

@@ -6,7 +6,7 @@ use super::{Cluster, Member, Wal};
 
 /// How many uncommitted entries a leader has in flight. They can make a former leader's WAL longer
 /// than the WALs of the next term.
-const UNCOMMITTED: u64 = 20;
+const UNCOMMITTED_ENTRIES: u64 = 20;
 
 /// A firewall rule that blocks connections to peer ports. A field that is `None` matches
 /// everything.
@@ -37,10 +37,10 @@ impl Wal {
 
 impl Member {
     /// The peer URL of members that are added by hand.
-    pub(crate) const FOREIGN_URL: &str = "http://10.9.9.9:2380";
+    pub(crate) const MANUAL_MEMBER_URL: &str = "http://10.9.9.9:2380";
 
     pub(crate) fn is_added_by_hand(&self) -> bool {
-        self.peer_url == Member::FOREIGN_URL
+        self.peer_url == Member::MANUAL_MEMBER_URL
     }
 
     pub(crate) fn can_dial(
@@ -62,7 +62,11 @@ impl Member {
 
     /// Whether the two members can exchange Raft messages. A connection in one direction is enough:
     /// the side that dials posts its own messages, and reads the other side's from a stream.
-    fn talks_to(&self, other: &Member, firewall_rules: &[FirewallRule]) -> bool {
+    fn can_exchange_messages(
+        &self,
+        other: &Member,
+        firewall_rules: &[FirewallRule],
+    ) -> bool {
         std::ptr::eq(self, other)
             || self.can_dial(other, firewall_rules)
             || other.can_dial(self, firewall_rules)
@@ -80,7 +84,7 @@ impl Cluster {
 
     /// Returns the leader that `voters` keep or elect, or `None` if no candidate reaches a
     /// majority.
-    fn winner(
+    fn election_winner(
         &self,
         voters: &[(MemberId, &Member)],
         firewall_rules: &[FirewallRule],
@@ -93,7 +97,7 @@ impl Cluster {
         let wins = |(_, candidate): &&(MemberId, &Member)| {
             let votes = voters.iter().filter(|(_, voter)| {
                 voter.running <= candidate.running
-                    && voter.talks_to(candidate, firewall_rules)
+                    && voter.can_exchange_messages(candidate, firewall_rules)
             });
             votes.count() > voter_count / 2
         };
@@ -111,9 +115,9 @@ impl Cluster {
     }
 
     /// Whether clients can write and every voter serves requests.
-    pub(crate) fn works(&self, tick: u64) -> bool {
+    pub(crate) fn is_fully_available(&self, tick: u64) -> bool {
         let mut voters = self.members.values().filter(|member| !member.is_learner);
-        self.takes_writes() && voters.all(|voter| voter.serves(tick))
+        self.accepts_writes() && voters.all(|voter| voter.serves(tick))
     }
 
     /// Whether the cluster would still have a leader after any `failures` of its voters have
@@ -133,7 +137,7 @@ impl Cluster {
                 .enumerate()
                 .filter(|(bit, _)| failed & (1 << bit) == 0);
             let survivors: Vec<_> = survivors.map(|(_, voter)| *voter).collect();
-            self.winner(&survivors, firewall_rules).is_some()
+            self.election_winner(&survivors, firewall_rules).is_some()
         })
     }
 
@@ -144,7 +148,7 @@ impl Cluster {
         firewall_rules: &[FirewallRule],
         tick: u64,
     ) -> Result<(), String> {
-        let winner = self.winner(&self.active_voters(tick), firewall_rules);
+        let winner = self.election_winner(&self.active_voters(tick), firewall_rules);
         let former_leader = std::mem::replace(&mut self.leader, winner);
         let Some(leader) = winner.map(|id| &self.members[&id]) else {
             return Ok(());
@@ -159,7 +163,7 @@ impl Cluster {
         let reachability: Vec<bool> = self
             .members
             .values()
-            .map(|member| member.talks_to(leader, firewall_rules))
+            .map(|member| member.can_exchange_messages(leader, firewall_rules))
             .collect();
         if former_leader != winner {
             // Term 1 belongs to the bootstrap, so the first leader has term 2.
@@ -171,7 +175,11 @@ impl Cluster {
             if is_reached && member.takes_part(tick) {
                 (member.running, member.term, member.serving) =
                     (Some(last_index + 1), self.term, true);
-                member.uncommitted = if Some(*id) == winner { UNCOMMITTED } else { 0 };
+                member.uncommitted = if Some(*id) == winner {
+                    UNCOMMITTED_ENTRIES
+                } else {
+                    0
+                };
             }
         }
         self.check_quota();

@@ -13,8 +13,12 @@ use super::{TaskPhase, World};
 impl World {
     /// Checks that every command that the conditions advise would be accepted in the current state.
     pub(super) fn check_advice(&self, conditions: &[Condition]) -> Result<(), String> {
-        for condition in conditions.iter().filter(|condition| condition.is_current()) {
-            let remedy_actions = advised(condition).flat_map(|remedy| &remedy.actions);
+        for condition in conditions
+            .iter()
+            .filter(|condition| condition.is_work_or_health())
+        {
+            let remedy_actions =
+                visible_remedies(condition).flat_map(|remedy| &remedy.actions);
             let candidate_actions = condition
                 .candidates
                 .iter()
@@ -44,8 +48,8 @@ impl World {
 
     /// Applies the first remedy of `condition` that is applicable and changes something. Returns
     /// whether there was such a remedy.
-    pub(super) fn follow(&mut self, condition: &Condition) -> bool {
-        for remedy in advised(condition) {
+    pub(super) fn follow_advice(&mut self, condition: &Condition) -> bool {
+        for remedy in visible_remedies(condition) {
             let is_futile = matches!(remedy.actions.last(), Some(Action::SaveVolume { pod }) if self.has_unreadable_volume(pod.0));
             if !is_futile
                 && self.precondition_holds(remedy)
@@ -84,13 +88,14 @@ impl World {
             // A warning about crashes stays after the crashes have ended, so use a last resort only
             // while something is still wrong.
             Some(Precondition::NothingElseHelps) => {
-                self.permanent.exist() || !self.is_converged()
+                self.permanent.has_any() || !self.is_converged()
             }
             Some(Precondition::NeverHadData) => self.formed.is_empty(),
             _ if remedy.actions.contains(&Action::DiscardKeptData) => {
                 self.stored.unsaved_clusters().all(|replaced| {
-                    self.surviving_wals(replaced.cluster_id)
-                        .all(|wal| wal.log <= self.backed_up(replaced.cluster_id))
+                    self.surviving_wals(replaced.cluster_id).all(|wal| {
+                        wal.log <= self.scheduled_backup_writes(replaced.cluster_id)
+                    })
                 })
             }
             _ => true,
@@ -131,12 +136,15 @@ impl World {
                         .is_ok();
                 }
                 Action::SaveVolume { pod } => {
-                    self.check_followed(action);
+                    self.check_advised_command(action);
                     return self.save_volumes(pod.0);
                 }
                 Action::CancelUpdate => return self.cancel_update(),
                 Action::ReplaceCertificate { .. } => {
-                    return !std::mem::take(&mut self.hidden.expired).is_empty();
+                    return !std::mem::take(
+                        &mut self.hidden.agents_with_expired_certificate,
+                    )
+                    .is_empty();
                 }
                 Action::AddAgent
                     if self.agents.iter().filter(|agent| !agent.is_dead).count() < 10 =>
@@ -150,7 +158,7 @@ impl World {
                 && let Ok((event, _)) =
                     command.validate(&self.model, ADVISED_OPERATOR.into())
             {
-                self.check_followed(action);
+                self.check_advised_command(action);
                 self.inbox.push(event);
                 return true;
             }
@@ -214,7 +222,7 @@ impl World {
 }
 
 /// Returns the remedies that operators are shown: all before the first one that would be refused.
-fn advised(condition: &Condition) -> impl Iterator<Item = &Remedy> {
+fn visible_remedies(condition: &Condition) -> impl Iterator<Item = &Remedy> {
     condition
         .remedies
         .iter()

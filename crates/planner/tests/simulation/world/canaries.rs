@@ -17,31 +17,31 @@ use super::overlapping_changes::Change;
 const UNAPPROVED_HEARTBEAT_MS: u64 = 170;
 
 /// The time limit in ticks, which is enough for five members to join and restart.
-const ENDS_WITHIN: u64 = 2_500;
+const TIMEOUT_TICKS: u64 = 2_500;
 
 impl World {
     /// Begins a canary update, runs other operations while it waits, and then approves or cancels
     /// it.
-    pub(crate) fn disturb_canary(&mut self) -> Result<(), String> {
+    pub(crate) fn run_canary_scenario(&mut self) -> Result<(), String> {
         self.only_obeys = true;
         self.roll_out()?;
         let approved_tuning = self.model.target.tuning.clone();
         let mut target = self.model.target.clone();
         target.update_strategy = DeployStrategy::SerialCanary;
         target.tuning.heartbeat_interval_ms = UNAPPROVED_HEARTBEAT_MS;
-        self.start_with(target);
+        self.restart_with_target(target);
 
         for _ in 0..3 {
             let pause = self.chance.below(60);
-            self.pass_unapproved(pause)?;
+            self.run_without_approval(pause)?;
             match self.pick(4) {
-                0 if self.model.target.members == 3 => self.begin(Change::Grow),
-                0 | 1 => self.begin(Change::Replace),
+                0 if self.model.target.members == 3 => self.begin_change(Change::Grow),
+                0 | 1 => self.begin_change(Change::Replace),
                 _ if self.stored.is_restoring() => {}
                 _ => self.restore_a_backup(),
             }
         }
-        self.pass_unapproved(300)?;
+        self.run_without_approval(300)?;
         if self.chance.once_in(2) {
             self.lose_quorum_and_reseed()?;
         }
@@ -52,9 +52,9 @@ impl World {
             target.tuning = approved_tuning;
             // The real scheduler derives `is_rollback` from its stored targets.
             self.stored.edit_previous_targets().is_rollback = true;
-            self.start_with(target);
+            self.restart_with_target(target);
         }
-        self.run_until(ENDS_WITHIN, |world| {
+        self.run_until(TIMEOUT_TICKS, |world| {
             if world.tick.is_multiple_of(10) {
                 if !is_cancelled {
                     world.tell_plan(PlanVerb::Continue, PlanPart::plan(PlanName::Update));
@@ -96,21 +96,21 @@ impl World {
             self.add_an_agent();
         }
         for _ in 0..600 {
-            self.pass_unapproved(1)?;
+            self.run_without_approval(1)?;
             let reseed = Command::Reseed {
                 pod: survivor,
                 fenced: fenced.clone(),
             };
             if let Ok((event, _)) = reseed.validate(&self.model, "alice".into()) {
                 self.inbox.push(event);
-                return self.pass_unapproved(300);
+                return self.run_without_approval(300);
             }
         }
         Err("the reseed is refused".to_owned())
     }
 
     /// Lets time pass, and fails as soon as more than one pod runs the options that await approval.
-    fn pass_unapproved(&mut self, ticks: u64) -> Result<(), String> {
+    fn run_without_approval(&mut self, ticks: u64) -> Result<(), String> {
         for _ in 0..ticks {
             self.step()?;
             let running = self

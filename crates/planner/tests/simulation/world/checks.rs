@@ -4,7 +4,7 @@ use super::*;
 
 impl World {
     /// Checks the invariants that every single planner decision must satisfy.
-    pub(super) fn check(&mut self, decision: &Decision) -> Result<(), String> {
+    pub(super) fn check_decision(&mut self, decision: &Decision) -> Result<(), String> {
         let mut accepted = BTreeSet::new();
         for effect in &decision.effects {
             if let Effect::Accept {
@@ -19,7 +19,7 @@ impl World {
                 for operation in operations {
                     if let OfferOperation::Launch(order) = operation {
                         self.check_launch(&order.spec, &decision.state)?;
-                        self.note_adopted_start(
+                        self.record_adopted_start(
                             &order.spec,
                             &order.placement.reservation_id,
                         );
@@ -28,7 +28,7 @@ impl World {
             }
         }
         self.check_snapshot(decision)?;
-        self.check_stopped(decision)?;
+        self.check_stopped_cluster(decision)?;
         let hosts: Vec<_> = decision
             .state
             .slots()
@@ -70,7 +70,7 @@ impl World {
                 .iter()
                 .any(|it| it.has_same_etcd(&launch_config.program))
         });
-        let snapshot = state.snapshot();
+        let snapshot = state.pre_upgrade_snapshot();
         // A restore needs no snapshot, because it saves the current data itself.
         let is_restoring = state.is_restoring();
         if has_new_binary
@@ -84,7 +84,7 @@ impl World {
 
     /// Checks that the persisted state stays within its size limit, and survives a round trip
     /// through JSON.
-    pub(super) fn check_written(&self) -> Result<(), String> {
+    pub(super) fn check_state_serialization(&self) -> Result<(), String> {
         let json = serde_json::to_vec(&self.stored).unwrap();
         if serde_json::from_slice::<PersistedState>(&json).unwrap() != self.stored {
             return Err("the state is not read as it was written".into());
@@ -98,7 +98,7 @@ impl World {
 
     /// Checks the invariants of the persisted state. Above all, the cluster is bootstrapped only
     /// once, unless an operator restores it.
-    pub(super) fn check_stored(&mut self) -> Result<(), String> {
+    pub(super) fn check_persisted_state(&mut self) -> Result<(), String> {
         let replaced = self.replaced_by_restore(&self.stored);
         match replaced {
             // The ID of the replaced cluster is unknown, so it may be any cluster that has formed.
@@ -106,12 +106,12 @@ impl World {
             Some(replaced) => drop(self.formed.remove(&replaced)),
             None => {}
         }
-        self.check_replaced()?;
+        self.check_restore_loses_no_writes()?;
         self.check_promised_safety_backup()?;
         let cluster = self.stored.cluster();
         // After a loss of the state, the cluster's ID is unknown until a member has reported it.
-        self.formed.extend(self.stored.known_cluster());
-        if let Some((id, why)) = cluster.id().zip(cluster.why_stopping()) {
+        self.formed.extend(self.stored.formed_cluster_id());
+        if let Some((id, why)) = cluster.id().zip(cluster.stop_reason()) {
             let writes = self
                 .etcd
                 .clusters
@@ -178,17 +178,17 @@ impl World {
                     .any(|agent| !agent.is_dead && agent.reserved.contains_key(id))
             };
             !(volume.awaits_operator()
-                || self.shown_as_unsaved().contains(id) && is_offered())
+                || self.volumes_reported_unsaved().contains(id) && is_offered())
         });
         let has_only_target_pods = are_left_volumes_settled
             && state.slots().values().count() == usize::from(self.model.target.members);
         state.cluster().is_formed()
             && state.cluster().shutdown().is_none()
             && state.maintenance().open().is_none()
-            && state.authority().rotation.is_none()
+            && state.ca_state().rotation.is_none()
             && !state.is_restoring()
             && has_only_target_pods
-            && self.are_volumes_tidy()
+            && self.are_restore_leftovers_gone()
             && !self.is_saving()
             && !self.is_stalled()
             && !self.has_hidden_fault()
@@ -276,12 +276,12 @@ impl World {
         if !unknown.is_empty() {
             return Err(format!("reservations that nobody knows: {unknown:?}"));
         }
-        self.check_reserved()
+        self.check_reservations()
     }
 
     /// Checks that each member's reservation on the agents matches the persisted state, and that
     /// all other reservations are recorded there as former ones.
-    fn check_reserved(&self) -> Result<(), String> {
+    fn check_reservations(&self) -> Result<(), String> {
         let state = &self.model.state;
         let placements = state.slots().values().filter_map(|pod| pod.placement());
         let placements: BTreeMap<&ReservationId, &Placement> =
@@ -342,7 +342,7 @@ impl World {
         let mut pods = self.stored.slots().values();
         let own_slot =
             pods.find(|pod| pod.membership().member_id() == Some(wal.identity.member_id));
-        let reached = own_slot.and_then(|pod| pod.reached());
+        let reached = own_slot.and_then(|pod| pod.wal_high_water_mark());
         reached.is_some_and(|reached| wal.log < reached.index)
     }
 }

@@ -12,7 +12,7 @@ use super::World;
 /// for example because it has no waiting reason.
 const DEFAULT_DEADLINE_TICKS: u64 = 360;
 /// The ticks that are added to each deadline, because the simulation checks only every few ticks.
-const SLACK: u64 = 30;
+const DEADLINE_MARGIN_TICKS: u64 = 30;
 
 /// Tracks since which tick the service has made no progress, within the lifetime of one scheduler.
 #[derive(Default)]
@@ -38,13 +38,13 @@ impl World {
             code.declaration().deadline?.duration(bytes, grace_period)
         });
         let limit = deadlines.max().map_or(DEFAULT_DEADLINE_TICKS, |deadline| {
-            deadline.as_secs() + SLACK
+            deadline.as_secs() + DEADLINE_MARGIN_TICKS
         });
 
         let copies = self
             .model
             .state
-            .replaced()
+            .replaced_clusters()
             .iter()
             .map(|data| self.model.state.copies_of(data).volume_count())
             .sum();

@@ -9,11 +9,15 @@ use super::{Stop, World};
 const MAX_DELAY_TICKS: u64 = 3;
 
 /// The delayed effects, each with the tick of its arrival. They are lost if the scheduler crashes.
-pub(super) type Queue = Vec<(u64, EffectId, Effect)>;
+pub(super) type DelayedEffects = Vec<(u64, EffectId, Effect)>;
 
 impl World {
     /// Delivers `effect` at once, or queues it if it or an earlier effect of its kind is delayed.
-    pub(super) fn send(&mut self, id: EffectId, effect: Effect) -> Result<(), Stop> {
+    pub(super) fn send_effect(
+        &mut self,
+        id: EffectId,
+        effect: Effect,
+    ) -> Result<(), Stop> {
         if let Effect::RemoveMember { member_id, .. } = effect {
             self.check_removal(member_id)?;
         }

@@ -4,12 +4,15 @@
 use etcd_planner::model::state::{FailureCause, Slot, StopCause};
 use etcd_planner::{Model, PersistedState};
 
-pub(super) fn check(model: &Model, next: &PersistedState) -> Result<(), String> {
+pub(super) fn check_requests_preserved(
+    model: &Model,
+    next: &PersistedState,
+) -> Result<(), String> {
     for (pod, before) in model.state.slots().iter() {
         if let Some(request) = next
             .slots()
             .get(pod)
-            .and_then(|after| dropped(model, before, after))
+            .and_then(|after| dropped_request(model, before, after))
         {
             return Err(format!("{pod} has lost its {request}"));
         }
@@ -17,7 +20,7 @@ pub(super) fn check(model: &Model, next: &PersistedState) -> Result<(), String> 
     Ok(())
 }
 
-fn dropped(model: &Model, before: &Slot, after: &Slot) -> Option<&'static str> {
+fn dropped_request(model: &Model, before: &Slot, after: &Slot) -> Option<&'static str> {
     let same_task = after
         .running()
         .filter(|_| before.generation() == after.generation());
@@ -45,9 +48,9 @@ fn dropped(model: &Model, before: &Slot, after: &Slot) -> Option<&'static str> {
         ),
         (
             "update",
-            before.updating().is_some_and(|update| {
+            before.update_attempt().is_some_and(|update| {
                 !before.is_moved_by_update() && update.generation == before.generation()
-            }) && after.updating().is_none()
+            }) && after.update_attempt().is_none()
                 && is_stopped_for_update,
         ),
     ];

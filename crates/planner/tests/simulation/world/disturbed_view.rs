@@ -16,7 +16,7 @@ use super::World;
 
 /// Within this many ticks, a working probe, executor or peer has reported a member's state to the
 /// scheduler.
-const REPORTED_WITHIN: u64 = 15;
+const REPORT_TIMEOUT_TICKS: u64 = 15;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ViewFault {
@@ -48,7 +48,7 @@ impl ViewFault {
 
 /// The current delays and losses of events on their way to the scheduler.
 #[derive(Default)]
-pub(super) struct View {
+pub(super) struct ViewDisturbances {
     fault: Option<ViewFault>,
     pub(super) paused_since: Option<Timestamp>,
     /// For each task, the tick since which its executor has seen the member serve.
@@ -60,7 +60,7 @@ pub(super) struct View {
     probes_from: BTreeMap<SlotName, u64>,
 }
 
-impl View {
+impl ViewDisturbances {
     pub(super) fn lets_probes_through(&self) -> bool {
         !matches!(
             self.fault,
@@ -97,7 +97,7 @@ impl World {
 
     /// Returns `event` if it reaches the scheduler in this tick. Otherwise queues it for later, and
     /// returns `None`.
-    pub(super) fn transmit(&mut self, event: Event) -> Option<Event> {
+    pub(super) fn transmit_event(&mut self, event: Event) -> Option<Event> {
         let arrives_at = match &event {
             Event::Offers(_) => self.view.offers_from,
             Event::TaskStatus(_) => self.view.statuses_from,
@@ -152,7 +152,10 @@ impl World {
     /// Disturbs the scheduler's view for longer than its automatic policies wait, and checks that
     /// no member is stopped or replaced. Afterwards, if there is a spare agent, a host really dies
     /// and the service has to recover.
-    pub(crate) fn outlast_view_fault(&mut self, fault: ViewFault) -> Result<(), String> {
+    pub(crate) fn run_view_fault_scenario(
+        &mut self,
+        fault: ViewFault,
+    ) -> Result<(), String> {
         self.run_until(300, |world| {
             world.is_converged() && world.is_reported_healthy()
         })?;
@@ -201,7 +204,7 @@ impl World {
     }
 
     pub(super) fn is_reported_healthy(&mut self) -> bool {
-        Verdict::of(&self.conditions()) == Verdict::Healthy
+        Verdict::from_conditions(&self.conditions()) == Verdict::Healthy
     }
 
     /// Kills the host of a random member, and returns that member's pod.
@@ -254,7 +257,7 @@ impl World {
         let is_visible = |pod| {
             visible_since
                 .get(&pod)
-                .is_some_and(|since| self.tick >= since + REPORTED_WITHIN)
+                .is_some_and(|since| self.tick >= since + REPORT_TIMEOUT_TICKS)
         };
         // `OneZone` advises replacements to spread the members over zones, which does not blame a
         // member.
@@ -269,7 +272,7 @@ impl World {
                 return Err(format!("a member that serves is blamed: {condition}"));
             }
         }
-        let verdict = Verdict::of(&conditions);
+        let verdict = Verdict::from_conditions(&conditions);
         if verdict == Verdict::Down && self.stored.slots().names().any(is_visible) {
             return Err(format!("the verdict is down: {conditions:?}"));
         }

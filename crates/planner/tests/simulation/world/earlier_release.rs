@@ -27,21 +27,24 @@ pub(crate) struct Sample {
 }
 
 /// Builds a simulation whose reservations, members and tasks match the sample's persisted state.
-pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
+pub(crate) fn world_from_sample(sample: &Sample, seed: u64, service: Service) -> World {
     let state = &sample.state;
     let mut world = World::new(seed, service, Faults::NONE);
     world.model =
         Model::new(state.target().clone(), sample.target.clone(), state.clone());
     (world.stored, world.now) = (state.clone(), sample.now);
     for old in state.left_volumes() {
-        reserve(
+        add_reservation(
             &mut world,
             old.pod().slot(),
             old.placement(),
             Disk::default(),
         );
     }
-    let reached = state.slots().values().filter_map(|slot| slot.reached());
+    let reached = state
+        .slots()
+        .values()
+        .filter_map(|slot| slot.wal_high_water_mark());
     let log = reached.map(|it| it.index).max().unwrap_or_default();
     for (name, slot) in state.slots().iter() {
         let (placement, identity) = (
@@ -61,9 +64,9 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
             wal: Some(crate::etcd::Wal::new(identity, log, FIRST_ETCD.minor)),
             ..Disk::default()
         };
-        let agent = reserve(&mut world, slot.pod().slot(), &placement, disk);
+        let agent = add_reservation(&mut world, slot.pod().slot(), &placement, disk);
         if let Some(launch) = slot.running() {
-            let task = task(
+            let task = task_from_launch(
                 launch,
                 agent,
                 placement,
@@ -77,7 +80,7 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
 
 /// Builds the simulated task for a persisted launch. It has no cluster label, because earlier
 /// releases set none.
-pub(super) fn task(
+pub(super) fn task_from_launch(
     launch: &etcd_planner::model::state::Launch,
     agent: usize,
     placement: Placement,
@@ -98,7 +101,7 @@ pub(super) fn task(
 }
 
 /// Adds the reservation of `placement`, with `disk` as its volume, and returns its agent's number.
-pub(super) fn reserve(
+pub(super) fn add_reservation(
     world: &mut World,
     pod: SlotName,
     placement: &Placement,

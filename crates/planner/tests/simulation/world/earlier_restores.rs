@@ -12,7 +12,7 @@ use etcd_planner::model::state::Placement;
 use etcd_planner::{Model, PersistedState, Target, Timestamp};
 use serde::Deserialize;
 
-use super::earlier_release::{reserve, task};
+use super::earlier_release::{add_reservation, task_from_launch};
 use super::{FIRST_ETCD, Faults, Service, World};
 use crate::etcd::{Disk, Member, Wal};
 
@@ -105,14 +105,14 @@ impl SampleVolume {
 impl Sample {
     /// Recreates the reservation of `placement` in `world`, and returns its agent's number. Returns
     /// `None` if Mesos did not have this reservation in the sample.
-    fn reserve(
+    fn recreate_reservation(
         &self,
         world: &mut World,
         pod: SlotName,
         placement: &Placement,
     ) -> Option<usize> {
         let volume = self.volumes.get(&placement.reservation_id)?;
-        let agent = reserve(world, pod, placement, volume.to_disk());
+        let agent = add_reservation(world, pod, placement, volume.to_disk());
         if let Some((cpus, mem, size)) = volume.amounts {
             let reserved = world.agents[agent]
                 .reserved
@@ -126,7 +126,7 @@ impl Sample {
 }
 
 /// Builds a simulation in which the current scheduler starts from the sample's persisted state.
-pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
+pub(crate) fn world_from_sample(sample: &Sample, seed: u64, service: Service) -> World {
     let state = &sample.state;
     let mut world = World::new(seed, service, Faults::NONE);
     world.model =
@@ -145,17 +145,20 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
         }
     }
     for unsaved in state.unsaved_clusters() {
-        world.restores.protected.insert(unsaved.cluster_id, 0);
+        world
+            .restores
+            .protected_clusters
+            .insert(unsaved.cluster_id, 0);
     }
 
     for former in state.left_volumes() {
-        sample.reserve(&mut world, former.pod().slot(), former.placement());
+        sample.recreate_reservation(&mut world, former.pod().slot(), former.placement());
     }
     for slot in state.slots().values() {
         let Some(placement) = slot.placement() else {
             continue;
         };
-        let agent = sample.reserve(&mut world, slot.pod().slot(), placement);
+        let agent = sample.recreate_reservation(&mut world, slot.pod().slot(), placement);
         let (Some(agent), Some(launch)) = (agent, slot.running()) else {
             continue;
         };
@@ -163,7 +166,7 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
         let Some(spec) = sample.tasks.get(&launch.task_id) else {
             continue;
         };
-        let mut task = task(launch, agent, placement.clone(), spec.clone());
+        let mut task = task_from_launch(launch, agent, placement.clone(), spec.clone());
         task.version = sample
             .versions
             .get(&launch.task_id)

@@ -76,7 +76,7 @@ impl World {
         let (spec, placement, agent) =
             (task.spec.clone(), task.placement.clone(), task.agent);
         let seen_log = task.seen_log;
-        if self.updates.fails(task) {
+        if self.updates.fails_launch_of(task) {
             // Either Mesos cannot start the container, or etcd exits in it.
             if agent.is_multiple_of(2) {
                 return self.crash_again(id);
@@ -106,7 +106,7 @@ impl World {
             );
             return Ok(());
         }
-        self.set_aside(id);
+        self.prepare_data_directory(id);
         let Some(disk) = self.agents[agent]
             .reserved
             .get_mut(&placement.reservation_id)
@@ -146,7 +146,7 @@ impl World {
         if never_start.contains(&spec.tuning.heartbeat_interval_ms) {
             return self.crash_again(id);
         }
-        let Some(identity) = lost_state::identity_on(disk, &spec) else {
+        let Some(identity) = lost_state::launched_identity(disk, &spec) else {
             return self.refuse_without_data(id);
         };
         if let Some(task) = self.tasks.get_mut(id) {
@@ -156,7 +156,7 @@ impl World {
             (None, _) => spec.history.was_started || seen_log.is_some(),
             (Some((found, wal_seen)), wal) => {
                 let was_lost =
-                    self.stored.adopted().is_some() || !self.stored.has_begun();
+                    self.stored.adopted_at().is_some() || !self.stored.has_begun();
                 if *found != identity && was_lost {
                     let refusal = Refusal::ForeignData {
                         found: format!("{found:?}"),
@@ -191,7 +191,7 @@ impl World {
             return Ok(());
         }
         disk.guard = Some((identity.clone(), disk.wal.is_some()));
-        disk.started = (self.liar.calendar(self.now).0, spec.peers.len());
+        disk.started = (self.liar.wall_clock_time(self.now).0, spec.peers.len());
         let (_, ids) = identify(&identity.token, &spec.peers)?;
         let initial_members = ids.into_iter().zip(spec.peers.clone());
         let initial_members: Vec<(MemberId, String, String)> = initial_members
@@ -219,7 +219,7 @@ impl World {
             return Ok(());
         }
         let version = self.tasks[id].version;
-        let authority = self.stored.authority();
+        let authority = self.stored.ca_state();
         let tls = Tls {
             stage: spec.tls,
             signed_by: authority.signs_for_peers(),
@@ -405,7 +405,9 @@ impl World {
                 &probed,
                 Some(Input::Observation(Observation::Probe(_, Ok(answer)))) if answer.linearizable
             );
-            let is_check_due = self.tick.is_multiple_of(sources::CLIENT_CHECK_EVERY)
+            let is_check_due = self
+                .tick
+                .is_multiple_of(sources::CLIENT_CHECK_INTERVAL_TICKS)
                 || !member_status::of(&self.model, pod).is_serving();
             if is_confirmed && is_check_due {
                 let result = sources::client_check(serves && unheard.is_none());
@@ -435,8 +437,11 @@ impl World {
             let task = pod
                 .running()
                 .and_then(|launch| self.tasks.get(&launch.task_id));
-            let has_expired =
-                task.is_some_and(|task| self.hidden.expired.contains(&task.agent));
+            let has_expired = task.is_some_and(|task| {
+                self.hidden
+                    .agents_with_expired_certificate
+                    .contains(&task.agent)
+            });
             let peers = member
                 .tls
                 .stage

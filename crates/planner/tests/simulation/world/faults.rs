@@ -23,7 +23,7 @@ impl World {
     /// It never comes back.
     pub(super) fn kill_host(&mut self, number: usize) {
         self.note(|| format!("agent-{number} dies for good"));
-        self.lineage.switched_at.insert(number, self.tick);
+        self.lineage.power_switched_at.insert(number, self.tick);
         let agent = &mut self.agents[number];
         (agent.is_dead, agent.down_until, agent.offered) = (true, u64::MAX, None);
         for task in self.tasks.values_mut().filter(|task| task.agent == number) {
@@ -35,8 +35,8 @@ impl World {
     /// A host that was off returns, without its tasks.
     pub(super) fn power_on(&mut self, number: usize) {
         self.note(|| format!("agent-{number} returns"));
-        self.lineage.given_up.remove(&number);
-        self.lineage.switched_at.insert(number, self.tick);
+        self.lineage.abandoned_hosts.remove(&number);
+        self.lineage.power_switched_at.insert(number, self.tick);
         let agent = &mut self.agents[number];
         (agent.is_dead, agent.down_until) = (false, self.tick);
         for task in self.tasks.values_mut().filter(|task| task.agent == number) {

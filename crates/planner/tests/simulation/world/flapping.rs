@@ -9,22 +9,22 @@ use etcd_launch::MemberId;
 use super::World;
 use crate::etcd::FirewallRule;
 
-const WINDOW: usize = 120;
+const WINDOW_TICKS: usize = 120;
 
 /// Whether `status` has to report flapping: three or more gaps in service fill a quarter of the
 /// window, and the last was within 30 s. Each `true` in `history` is a second without service.
 fn must_be_reported(history: &[bool]) -> bool {
-    let window = &history[history.len().saturating_sub(WINDOW)..];
+    let window = &history[history.len().saturating_sub(WINDOW_TICKS)..];
     let gaps = window.chunk_by(bool::eq).filter(|run| run[0]);
     gaps.clone().count() >= 3
-        && gaps.flatten().count() >= WINDOW / 4
+        && gaps.flatten().count() >= WINDOW_TICKS / 4
         && window.iter().rev().take(30).any(|is_out| *is_out)
 }
 
 impl World {
     /// Repeatedly suspends some members or cuts them off from their peers, and checks that `status`
     /// reports it and recovers afterwards.
-    pub(crate) fn flap(&mut self) -> Result<(), String> {
+    pub(crate) fn run_flapping_scenario(&mut self) -> Result<(), String> {
         self.run_until(300, |world| world.is_converged())?;
         let mut victims = self.member_ids();
         let initial_members = victims.clone();
@@ -36,19 +36,19 @@ impl World {
         let end = self.tick + 150;
         while self.tick < end {
             for (members, max_ticks) in [&victims[..], &[]].into_iter().zip(max_ticks) {
-                self.disturb(members, suspends);
+                self.suspend_or_isolate(members, suspends);
                 for _ in 0..=self.chance.below(max_ticks) {
                     self.step()?;
                     self.check_flapping(&mut histories)?;
                 }
             }
         }
-        for _ in 0..WINDOW {
+        for _ in 0..WINDOW_TICKS {
             self.step()?;
             self.check_flapping(&mut histories)?;
         }
         let conditions = self.conditions();
-        if Verdict::of(&conditions) != Verdict::Healthy
+        if Verdict::from_conditions(&conditions) != Verdict::Healthy
             || self.member_ids() != initial_members
         {
             return Err(format!("not as before the fault: {conditions:?}"));
@@ -57,13 +57,13 @@ impl World {
     }
 
     /// Stalls the leader once, and checks that the resulting election is not reported as a fault.
-    pub(crate) fn elect_once(&mut self) -> Result<(), String> {
+    pub(crate) fn run_single_election_scenario(&mut self) -> Result<(), String> {
         self.run_until(300, |world| world.is_converged())?;
         let leader = self.current_cluster().unwrap().leader.unwrap();
         let (begin, length) = (self.chance.below(20), 1 + self.chance.below(4));
         for second in 0..60 {
             let stalls = (begin..begin + length).contains(&second);
-            self.disturb(stalls.then_some(leader).as_slice(), true);
+            self.suspend_or_isolate(stalls.then_some(leader).as_slice(), true);
             self.step()?;
             let conditions = self.conditions();
             if let Some(fault) = conditions.iter().find(|condition| condition.is_fault())
@@ -84,7 +84,7 @@ impl World {
             .collect()
     }
 
-    fn disturb(&mut self, victims: &[MemberId], suspends: bool) {
+    fn suspend_or_isolate(&mut self, victims: &[MemberId], suspends: bool) {
         self.etcd.blocks.clear();
         for task in self.tasks.values() {
             let identity = &task.spec.identity;
@@ -119,7 +119,7 @@ impl World {
         }
         if histories.values().any(|history| must_be_reported(history)) {
             let conditions = self.conditions();
-            if Verdict::of(&conditions) < Verdict::Degraded
+            if Verdict::from_conditions(&conditions) < Verdict::Degraded
                 || most_urgent(&conditions).is_none()
             {
                 return Err(format!("missed repeated gaps: {conditions:?}"));

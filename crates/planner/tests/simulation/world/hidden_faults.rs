@@ -9,7 +9,7 @@ use etcd_planner::Event;
 use etcd_planner::commands::validation::Command;
 use etcd_planner::model::event::TaskStatus;
 use etcd_planner::model::offer::{ReservationId, TaskId, VolumeId};
-use etcd_planner::model::state::{MembersPhase, NewPlace, ReplaceOptions};
+use etcd_planner::model::state::{MembersPhase, ReplaceLocation, ReplaceOptions};
 
 use super::sources::Source;
 use super::{TaskPhase, World};
@@ -48,7 +48,7 @@ use HiddenFault::{
     RepeatingSource, SilentSource, Unmounted,
 };
 
-pub(super) const SEEN_WITHIN_TICKS: u64 = 15;
+pub(super) const DETECTION_TIMEOUT_TICKS: u64 = 15;
 
 const MAX_STUCK_TICKS: u64 = 300;
 
@@ -57,10 +57,10 @@ const MAX_STUCK_TICKS: u64 = 300;
 pub(super) const BAD_FLAG_HEARTBEAT_MS: u64 = 15;
 
 impl HiddenFault {
-    pub(crate) const OF_VOLUMES: [Self; 4] = [Unmounted, Damaged, Deleted, ReadOnly];
-    pub(crate) const OF_MEMBERS: [Self; 4] =
+    pub(crate) const VOLUME_FAULTS: [Self; 4] = [Unmounted, Damaged, Deleted, ReadOnly];
+    pub(crate) const MEMBER_FAULTS: [Self; 4] =
         [BlockedLink, Hang, AddedByHand, RemovedByHand];
-    pub(crate) const OF_SETTINGS: [Self; 3] =
+    pub(crate) const CONFIGURATION_FAULTS: [Self; 3] =
         [ExpiredCertificate, LockingFlag, ClosedSparePorts];
     /// Faults that mostly have no dedicated status check. `Hang` is included so that a silent or
     /// repeating source of observations has a real fault to miss.
@@ -87,14 +87,14 @@ impl HiddenFault {
 pub(super) struct HiddenFaults {
     pub(super) unmounted: BTreeMap<ReservationId, (VolumeId, Disk)>,
     /// The volumes that have been reported to the scheduler as read-only.
-    pub(super) known_read_only: BTreeSet<ReservationId>,
+    pub(super) reported_read_only: BTreeSet<ReservationId>,
     /// The agents whose certificates have expired.
-    pub(super) expired: BTreeSet<usize>,
+    pub(super) agents_with_expired_certificate: BTreeSet<usize>,
     pub(super) stalled_until: u64,
     pub(super) injected_at: Option<u64>,
     pub(super) unblocked_at: Option<u64>,
     is_report_requested: bool,
-    reported: BTreeMap<TaskId, PeerLinks>,
+    reported_links: BTreeMap<TaskId, PeerLinks>,
 }
 
 impl HiddenFaults {
@@ -110,7 +110,7 @@ impl HiddenFaults {
             .max(self.unblocked_at)
             .max(started_at)
             .unwrap_or(0);
-        tick > last.max(self.stalled_until) + SEEN_WITHIN_TICKS
+        tick > last.max(self.stalled_until) + DETECTION_TIMEOUT_TICKS
     }
 }
 
@@ -201,7 +201,7 @@ impl World {
         for _ in 0..[1, 1, 2, 5][self.pick(4)].min(running.len()) {
             let task = running.swap_remove(self.pick(running.len() as u64));
             self.note(|| format!("{fault:?}: {task}"));
-            self.inject(fault, &task);
+            self.inject_hidden_fault(fault, &task);
             self.hidden.injected_at = Some(self.tick);
         }
     }
@@ -256,7 +256,7 @@ impl World {
         format!("//{}:", self.agents[agent].address)
     }
 
-    fn inject(&mut self, fault: HiddenFault, id: &TaskId) {
+    fn inject_hidden_fault(&mut self, fault: HiddenFault, id: &TaskId) {
         let task = &self.tasks[id];
         let (agent, identity, placement) = (
             task.agent,
@@ -332,12 +332,14 @@ impl World {
                     .clusters
                     .get_mut(&identity.cluster_id)
                     .unwrap()
-                    .fill(quota);
+                    .fill_quota(quota);
             }
             SilentSource | RepeatingSource => {
                 self.break_a_source(agent, fault == RepeatingSource)
             }
-            ExpiredCertificate => drop(self.hidden.expired.insert(agent)),
+            ExpiredCertificate => {
+                drop(self.hidden.agents_with_expired_certificate.insert(agent))
+            }
             LockingFlag if self.is_converged() => {
                 self.set_target(self.model.target.members, BAD_FLAG_HEARTBEAT_MS)
             }
@@ -365,7 +367,7 @@ impl World {
             }
         }
         let how = ReplaceOptions {
-            place: NewPlace::Elsewhere,
+            place: ReplaceLocation::Elsewhere,
             force: false,
         };
         self.inbox
@@ -393,7 +395,11 @@ impl World {
             .filter(|slot| slot.membership().has_vote());
         let mut tasks =
             members.filter_map(|slot| self.tasks.get(&slot.running()?.task_id));
-        tasks.any(|task| self.hidden.expired.contains(&task.agent))
+        tasks.any(|task| {
+            self.hidden
+                .agents_with_expired_certificate
+                .contains(&task.agent)
+        })
     }
 
     /// Simulates `etcdctl member add` for a member that is never started. etcd accepts the addition
@@ -408,7 +414,7 @@ impl World {
             {
                 cluster
                     .members
-                    .insert(id, Member::new(Member::FOREIGN_URL, "", is_learner));
+                    .insert(id, Member::new(Member::MANUAL_MEMBER_URL, "", is_learner));
             }
             Ok(())
         });
@@ -421,11 +427,11 @@ impl World {
             held.volumes
                 .values_mut()
                 .for_each(|disk| disk.is_read_only = false);
-            self.hidden.known_read_only.remove(id);
+            self.hidden.reported_read_only.remove(id);
         }
     }
 
-    pub(super) fn note_read_only(&mut self, status: &TaskStatus) {
+    pub(super) fn record_read_only_report(&mut self, status: &TaskStatus) {
         let fault = status.report.as_ref().and_then(|report| report.fault);
         if fault == Some(etcd_launch::fault::Fault::UnwritableVolume) {
             let mut slots = self.model.state.slots().values();
@@ -433,7 +439,7 @@ impl World {
                 slot.running()
                     .is_some_and(|launch| launch.task_id == status.task_id)
             });
-            self.hidden.known_read_only.extend(
+            self.hidden.reported_read_only.extend(
                 slot.and_then(|slot| Some(slot.placement()?.reservation_id.clone())),
             );
         }
@@ -497,7 +503,7 @@ impl World {
             .get(&identity.member_id)
             .filter(|member| member.running.is_some())?;
         if member.hangs {
-            return self.hidden.reported.get(id).cloned();
+            return self.hidden.reported_links.get(id).cloned();
         }
         let others = members
             .iter()
@@ -528,13 +534,13 @@ impl World {
         let is_requested = std::mem::take(&mut self.hidden.is_report_requested);
         for (id, task) in &self.tasks {
             let links = self.links_of(id).unwrap_or_default();
-            if self.hidden.reported.get(id) == Some(&links)
+            if self.hidden.reported_links.get(id) == Some(&links)
                 && !is_requested
                 && !self.tick.is_multiple_of(REPORT_INTERVAL.as_secs())
             {
                 continue;
             }
-            self.hidden.reported.insert(id.clone(), links.clone());
+            self.hidden.reported_links.insert(id.clone(), links.clone());
             if self.connected && self.hears_executor(task.agent) {
                 let mut diagnostics = etcd_launch::health::Diagnostics::default();
                 let serving_since = self.view.serving_since.get(id);

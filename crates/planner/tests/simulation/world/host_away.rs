@@ -12,9 +12,9 @@ use etcd_planner::model::state::{MembersPhase, ReplaceOptions, RestoreStage};
 
 use super::World;
 
-const DONE_WITHIN: u64 = 2_500;
+const OPERATION_TIMEOUT_TICKS: u64 = 2_500;
 /// Within this many ticks, Mesos and the scheduler have noticed a lost host.
-const NOTICED_WITHIN: u64 = 70;
+const DETECTION_TIMEOUT_TICKS: u64 = 70;
 /// The most phases that an operation may have, counting the time before the operation as one.
 const MAX_PHASES: u64 = 20;
 
@@ -62,7 +62,7 @@ impl HostAwayCase {
     /// and phase.
     pub(crate) const COUNT: u64 = OPERATIONS.len() as u64 * 4 * MAX_PHASES;
 
-    pub(crate) fn of(seed: u64) -> Self {
+    pub(crate) fn from_seed(seed: u64) -> Self {
         let seed = usize::try_from(seed).unwrap();
         let (operation, variant) = (seed % OPERATIONS.len(), seed / OPERATIONS.len());
         HostAwayCase {
@@ -76,7 +76,7 @@ impl HostAwayCase {
     }
 
     /// Returns the initial numbers of members and of spare agents.
-    pub(crate) fn size(self) -> (u16, usize) {
+    pub(crate) fn members_and_spare_agents(self) -> (u16, usize) {
         let spare = usize::from(self.has_spare_agent);
         match self.operation {
             Operation::Shrink => (5, spare),
@@ -90,12 +90,15 @@ impl HostAwayCase {
 impl World {
     /// Runs the operation without faults, and returns the ticks at which its phases begin. A phase
     /// begins with each new waiting reason or stage.
-    pub(crate) fn phases(&mut self, case: HostAwayCase) -> Result<Vec<u64>, String> {
-        self.prepare_for(case)?;
-        self.request(case)?;
+    pub(crate) fn phase_start_ticks(
+        &mut self,
+        case: HostAwayCase,
+    ) -> Result<Vec<u64>, String> {
+        self.prepare_case(case)?;
+        self.request_case_operation(case)?;
         let (mut seen_phases, mut phases) = (BTreeSet::new(), Vec::new());
-        for _ in 0..DONE_WITHIN {
-            self.advance(case)?;
+        for _ in 0..OPERATION_TIMEOUT_TICKS {
+            self.step_case(case)?;
             if self.is_converged() && phases.len() < usize::try_from(MAX_PHASES).unwrap()
             {
                 return Ok(phases);
@@ -111,7 +114,7 @@ impl World {
                     state.restore().map(|restore| &restore.stage),
                     state.export().is_some(),
                     state
-                        .authority()
+                        .ca_state()
                         .rotation
                         .as_ref()
                         .map(|rotation| rotation.stage),
@@ -135,15 +138,15 @@ impl World {
         case: HostAwayCase,
         phases: &[u64],
     ) -> Result<(), String> {
-        let cluster = self.prepare_for(case)?;
+        let cluster = self.prepare_case(case)?;
         let off_at = (case.phase % (phases.len() + 1))
             .checked_sub(1)
             .map(|phase| phases[phase]);
         if off_at.is_none() && case.operation != Operation::Reseed {
             self.kill_a_members_host();
-            self.pass_unattended(NOTICED_WITHIN)?;
+            self.run_without_operator(DETECTION_TIMEOUT_TICKS)?;
         }
-        let requested = self.request(case);
+        let requested = self.request_case_operation(case);
         // Other commands may be refused, which changes nothing. But a restore or reseed must be
         // accepted, or the service could not recover.
         if matches!(case.operation, Operation::Restore | Operation::Reseed) {
@@ -151,7 +154,7 @@ impl World {
         }
         if let Some(off_at) = off_at {
             while self.tick < off_at {
-                self.advance(case)?;
+                self.step_case(case)?;
             }
             self.kill_a_members_host();
         }
@@ -160,8 +163,8 @@ impl World {
         // Half of the time, the operator gives up on a host that will return.
         let waits_for_host = case.host_returns && self.chance.once_in(2);
         self.reader.waits_for_hosts = waits_for_host;
-        for _ in 0..DONE_WITHIN {
-            self.advance(case)?;
+        for _ in 0..OPERATION_TIMEOUT_TICKS {
+            self.step_case(case)?;
             self.check_writes_remain(cluster)?;
             let stage = self.stored.restore().map(|restore| &restore.stage);
             if let Some(RestoreStage::Failed(why)) = stage.filter(|_| off_at.is_none()) {
@@ -180,38 +183,40 @@ impl World {
                 }
                 self.power_on_all();
             }
-            if self.tick > start + away_for + NOTICED_WITHIN && self.is_converged() {
+            if self.tick > start + away_for + DETECTION_TIMEOUT_TICKS
+                && self.is_converged()
+            {
                 return self.check_end_state();
             }
         }
         self.run_until(1, |_| false)
     }
 
-    fn prepare_for(&mut self, case: HostAwayCase) -> Result<ClusterId, String> {
+    fn prepare_case(&mut self, case: HostAwayCase) -> Result<ClusterId, String> {
         // Turn off the scheduled backups that come with `obeys`, because they would hide the loss
         // of a volume.
         self.obeys = false;
         if case.operation == Operation::CaRotation {
             self.model.target.tls = TlsStage::On;
         }
-        self.run_until(DONE_WITHIN, |world| world.is_converged())?;
-        self.pass_unattended(15)?;
+        self.run_until(OPERATION_TIMEOUT_TICKS, |world| world.is_converged())?;
+        self.run_without_operator(15)?;
         if case.operation == Operation::Reseed {
             let [survivor, second, third] =
                 [0, 1, 2].map(|pod| self.agent_of(SlotName::of(pod)).unwrap());
             self.kill_host(survivor);
-            self.pass_unattended(5)?;
+            self.run_without_operator(5)?;
             self.power_on_all();
             self.kill_host(second);
             self.kill_host(third);
-            self.pass_unattended(NOTICED_WITHIN)?;
+            self.run_without_operator(DETECTION_TIMEOUT_TICKS)?;
         }
         Ok(*self.formed.first().unwrap())
     }
 
     /// Requests the case's operation. Returns the refusal if the command fails its validation,
     /// which is also its dry run.
-    fn request(&mut self, case: HostAwayCase) -> Result<(), String> {
+    fn request_case_operation(&mut self, case: HostAwayCase) -> Result<(), String> {
         let pods = self.stored.slots().names();
         let fenced = pods
             .filter(|pod| {
@@ -262,7 +267,7 @@ impl World {
         Ok(())
     }
 
-    fn advance(&mut self, case: HostAwayCase) -> Result<(), String> {
+    fn step_case(&mut self, case: HostAwayCase) -> Result<(), String> {
         let is_restoring = self
             .stored
             .restore()
@@ -276,7 +281,7 @@ impl World {
         self.step()
     }
 
-    fn pass_unattended(&mut self, ticks: u64) -> Result<(), String> {
+    fn run_without_operator(&mut self, ticks: u64) -> Result<(), String> {
         self.reader.waits_until = self.tick + ticks + 2;
         (0..ticks).try_for_each(|_| self.step())
     }
@@ -307,7 +312,7 @@ impl World {
 
     fn serves_clients(&self) -> bool {
         self.current_cluster()
-            .is_some_and(crate::etcd::Cluster::takes_writes)
+            .is_some_and(crate::etcd::Cluster::accepts_writes)
     }
 
     /// Checks that each write that `cluster` has acknowledged is still in a new cluster, in a
@@ -323,8 +328,8 @@ impl World {
             .flat_map(|disk| disk.wal.iter().chain(&disk.kept))
             .filter(|wal| wal.identity.cluster_id == cluster)
             .map(|wal| wal.log)
-            .chain(self.restores.protected.get(&cluster).copied())
-            .chain(self.restores.released.get(&cluster).copied())
+            .chain(self.restores.protected_clusters.get(&cluster).copied())
+            .chain(self.restores.released_writes.get(&cluster).copied())
             .max();
         if surviving_writes < Some(acknowledged) {
             return Err(format!(

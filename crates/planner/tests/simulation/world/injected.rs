@@ -10,7 +10,7 @@ use super::{TaskPhase, World};
 use crate::etcd::{Cluster, Member};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Injected {
+pub(super) enum InjectedFault {
     /// A fault that a condition with this code must report for the pod.
     OfPod(Code, SlotName),
     Hang(SlotName),
@@ -19,35 +19,35 @@ pub(super) enum Injected {
     AddedByHand(MemberId),
 }
 
-impl Injected {
+impl InjectedFault {
     pub(super) fn pod(self) -> Option<SlotName> {
         match self {
-            Injected::OfPod(_, pod) | Injected::Hang(pod) | Injected::LockedOut(pod) => {
-                Some(pod)
-            }
-            Injected::AddedByHand(_) => None,
+            InjectedFault::OfPod(_, pod)
+            | InjectedFault::Hang(pod)
+            | InjectedFault::LockedOut(pod) => Some(pod),
+            InjectedFault::AddedByHand(_) => None,
         }
     }
 
     pub(super) fn is_reported_by(self, condition: &Condition) -> bool {
         match self {
-            Injected::OfPod(Code::CertificateExpired, pod) => {
+            InjectedFault::OfPod(Code::CertificateExpired, pod) => {
                 condition.code == Code::CertificateExpired
                     && condition.pod().is_none_or(|subject| subject == pod)
             }
             // A launch on an unwritable volume fails before it checks the data, so `VolumeUnusable`
             // counts too.
-            Injected::OfPod(Code::DataMissing | Code::DataDamaged, pod)
+            InjectedFault::OfPod(Code::DataMissing | Code::DataDamaged, pod)
                 if condition.code == Code::VolumeUnusable =>
             {
                 condition.pod() == Some(pod)
             }
-            Injected::OfPod(code, pod) => {
+            InjectedFault::OfPod(code, pod) => {
                 condition.code == code && condition.pod() == Some(pod)
             }
             // A hang shows no cause from outside, so any fault of the pod counts. If all members
             // hang, that looks the same as a firewall.
-            Injected::Hang(pod) => {
+            InjectedFault::Hang(pod) => {
                 condition.pod() == Some(pod)
                     && (condition.is_fault() || condition.needs_operator())
                     || [Code::ShutOut, Code::CertificateExpired].contains(&condition.code)
@@ -55,13 +55,13 @@ impl Injected {
                     // reported as flapping.
                     || condition.code == Code::Flapping && condition.pod().is_none()
             }
-            Injected::LockedOut(pod) => {
+            InjectedFault::LockedOut(pod) => {
                 let mut actions =
                     condition.remedies.iter().flat_map(|remedy| &remedy.actions);
                 condition.pod() == Some(pod)
                     && actions.any(|action| *action == Action::CancelUpdate)
             }
-            Injected::AddedByHand(id) => {
+            InjectedFault::AddedByHand(id) => {
                 condition.code == Code::UnmanagedMember
                     && condition.subject == Subject::Member(id.to_string())
             }
@@ -70,7 +70,7 @@ impl Injected {
 }
 
 impl World {
-    pub(super) fn injected_faults(&self) -> Vec<Injected> {
+    pub(super) fn injected_faults(&self) -> Vec<InjectedFault> {
         let state = &self.model.state;
         let incarnation = state
             .cluster()
@@ -87,8 +87,9 @@ impl World {
             .members
             .iter()
             .filter(|(_, member)| member.is_added_by_hand() && cluster.leader.is_some());
-        let mut faults: Vec<Injected> =
-            by_hand.map(|(id, _)| Injected::AddedByHand(*id)).collect();
+        let mut faults: Vec<InjectedFault> = by_hand
+            .map(|(id, _)| InjectedFault::AddedByHand(*id))
+            .collect();
         // Ignore the faults of members that are being replaced or are leaving.
         for slot in state
             .slots()
@@ -100,7 +101,7 @@ impl World {
         faults
     }
 
-    fn faults_of(&self, slot: &Slot, cluster: &Cluster) -> Option<Vec<Injected>> {
+    fn faults_of(&self, slot: &Slot, cluster: &Cluster) -> Option<Vec<InjectedFault>> {
         let (pod, placement) = (slot.name(), slot.placement()?);
         let member_id = slot.membership().enrolled()?.member_id;
         let member = cluster.members.get(&member_id)?;
@@ -108,9 +109,9 @@ impl World {
             .agents
             .iter()
             .position(|agent| agent.id == placement.agent_id)?;
-        let pod_fault = |code| Injected::OfPod(code, pod);
+        let pod_fault = |code| InjectedFault::OfPod(code, pod);
         if self.agents[agent].is_dead {
-            return (!slot.notes().host_gone)
+            return (!slot.reservation_flags().host_gone)
                 .then(|| vec![pod_fault(Code::AgentUnreachable)]);
         }
         let launch = slot.running().filter(|launch| {
@@ -150,15 +151,17 @@ impl World {
         {
             faults.extend(
                 (self.model.target.tuning.heartbeat_interval_ms == BAD_FLAG_HEARTBEAT_MS)
-                    .then_some(Injected::LockedOut(pod)),
+                    .then_some(InjectedFault::LockedOut(pod)),
             );
         } else if member.hangs {
             // Without a quorum, a learner would not answer anyway.
             let is_expected_to_answer =
                 slot.membership().has_vote() || cluster.leader.is_some();
-            faults.extend(is_expected_to_answer.then_some(Injected::Hang(pod)));
+            faults.extend(is_expected_to_answer.then_some(InjectedFault::Hang(pod)));
         } else {
-            if self.hidden.expired.contains(&agent) && member.serving {
+            if self.hidden.agents_with_expired_certificate.contains(&agent)
+                && member.serving
+            {
                 faults.push(pod_fault(Code::CertificateExpired));
             }
             // A peer link counts as failed only once both members have been running for some time.
@@ -181,7 +184,7 @@ impl World {
                 {
                     pod_fault(Code::PeerLinkDown)
                 } else {
-                    Injected::Hang(pod)
+                    InjectedFault::Hang(pod)
                 }
             });
             faults.extend(symptoms.min());

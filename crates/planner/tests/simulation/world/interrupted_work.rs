@@ -5,12 +5,12 @@ use etcd_planner::model::command::Command;
 use etcd_planner::model::offer::Hostname;
 use etcd_planner::model::overrides::PlanName;
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::model::state::{NewPlace, OperationResult, TargetId};
+use etcd_planner::model::state::{OperationResult, ReplaceLocation, TargetId};
 
-use super::overlapping_commands::tell;
+use super::overlapping_commands::plan_command;
 use super::{TaskPhase, World};
 
-const ENDS_WITHIN: u64 = 1_500;
+const OPERATION_TIMEOUT_TICKS: u64 = 1_500;
 
 impl World {
     /// Approves a canary update, and then cancels it. Checks that the rollback needs no approval,
@@ -31,20 +31,20 @@ impl World {
                 .count()
         };
 
-        let update = self.change_to(TargetId("canary".to_owned()), target);
+        let update = self.change_target_command(TargetId("canary".to_owned()), target);
         self.send_command(update, "alice")
             .ok_or("the update is refused")?;
-        self.run_until(ENDS_WITHIN, |world| updated_count(world) == 1)?;
+        self.run_until(OPERATION_TIMEOUT_TICKS, |world| updated_count(world) == 1)?;
         for _ in 0..60 {
             self.step()?;
         }
-        let resume = tell(PlanVerb::Continue, PlanName::Update);
+        let resume = plan_command(PlanVerb::Continue, PlanName::Update);
         let approval = self
             .send_command(resume, "alice")
             .ok_or("the approval is refused")?;
-        self.run_until(ENDS_WITHIN, |world| updated_count(world) == 2)?;
+        self.run_until(OPERATION_TIMEOUT_TICKS, |world| updated_count(world) == 2)?;
 
-        let mut cancel = self.change_to(previous_id, previous);
+        let mut cancel = self.change_target_command(previous_id, previous);
         if let Command::ChangeTarget { previous, .. } = &mut cancel {
             // The real scheduler derives `is_rollback` from its stored targets.
             previous.is_rollback = true;
@@ -74,7 +74,7 @@ impl World {
         self.only_obeys = true;
         self.roll_out()?;
         let restart = if self.chance.once_in(2) {
-            tell(PlanVerb::Start, PlanName::RollingRestart)
+            plan_command(PlanVerb::Start, PlanName::RollingRestart)
         } else {
             Command::RestartPod {
                 pod: self.any_pod(),
@@ -90,7 +90,9 @@ impl World {
                 Hostname(world.agents[task.agent].host.clone()),
             ))
         };
-        self.run_until(ENDS_WITHIN, |world| find_stopping_member(world).is_some())?;
+        self.run_until(OPERATION_TIMEOUT_TICKS, |world| {
+            find_stopping_member(world).is_some()
+        })?;
         let (pod, host) = find_stopping_member(self).ok_or("no member stops")?;
         for _ in 0..self.chance.below(6) {
             self.step()?;
@@ -98,7 +100,7 @@ impl World {
         let command = if self.chance.once_in(2) {
             Command::DrainAgent { host }
         } else {
-            Command::replace(pod, NewPlace::Any)
+            Command::replace(pod, ReplaceLocation::Any)
         };
         let move_operation = self
             .send_command(command, "bob")
@@ -109,7 +111,7 @@ impl World {
         }
 
         let target_members = usize::from(self.model.target.members);
-        for _ in 0..ENDS_WITHIN {
+        for _ in 0..OPERATION_TIMEOUT_TICKS {
             if self.tick.is_multiple_of(10) {
                 self.list_agents();
             }

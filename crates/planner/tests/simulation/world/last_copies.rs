@@ -21,24 +21,24 @@ pub(super) struct LastCopies {
     discarded_clusters: BTreeSet<ClusterId>,
     /// For each cluster, how many of its writes a reseed or rollback has carried over into the next
     /// cluster.
-    continued: BTreeMap<ClusterId, u64>,
+    carried_over_writes: BTreeMap<ClusterId, u64>,
 }
 
 impl LastCopies {
-    pub(super) fn note_continued(&mut self, cluster: ClusterId, writes: u64) {
-        let continued = self.continued.entry(cluster).or_default();
+    pub(super) fn record_carried_over_writes(&mut self, cluster: ClusterId, writes: u64) {
+        let continued = self.carried_over_writes.entry(cluster).or_default();
         *continued = writes.max(*continued);
     }
 
     pub(super) fn continued(&self, cluster: ClusterId) -> u64 {
-        self.continued.get(&cluster).copied().unwrap_or(0)
+        self.carried_over_writes.get(&cluster).copied().unwrap_or(0)
     }
 }
 
 impl World {
     /// Records which data an operator's command discards. Call this before the scheduler applies
     /// the event.
-    pub(super) fn note_discarded(&mut self, event: &Event) {
+    pub(super) fn record_discarded_data(&mut self, event: &Event) {
         let (state, copies) = (&self.model.state, &mut self.last_copies);
         match event {
             Event::Command {
@@ -79,7 +79,7 @@ impl World {
 
     /// Whether `wal` may be destroyed regardless of other copies: an operator has discarded it, or
     /// it has no readable writes of its own.
-    pub(super) fn is_given_up(&self, volume: &ReservationId, wal: &Wal) -> bool {
+    pub(super) fn is_expendable(&self, volume: &ReservationId, wal: &Wal) -> bool {
         let copies = &self.last_copies;
         let is_discarded = copies.discarded_volumes.contains(volume)
             || copies.discarded_clusters.contains(&wal.identity.cluster_id);
@@ -88,18 +88,18 @@ impl World {
     }
 
     /// How many acknowledged writes a WAL has.
-    pub(super) fn acknowledged_in(&self, wal: &Wal) -> u64 {
+    pub(super) fn acknowledged_writes_in(&self, wal: &Wal) -> u64 {
         let cluster = self.etcd.clusters.get(&wal.identity.cluster_id);
         wal.log.min(cluster.map_or(0, |cluster| cluster.committed))
     }
 
     /// Fails if a WAL on a volume that has just been destroyed had acknowledged writes that nothing else has.
     pub(super) fn check_not_last_copy(&mut self, volume: &ReservationId, wal: &Wal) {
-        if self.is_given_up(volume, wal) {
+        if self.is_expendable(volume, wal) {
             return;
         }
         let (cluster, copies) = (wal.identity.cluster_id, &self.last_copies);
-        let acknowledged = self.acknowledged_in(wal);
+        let acknowledged = self.acknowledged_writes_in(wal);
         // Copies on a host that is off do not count, because it may never return, unless the
         // scheduler has not had time to notice that it is off.
         let hosts = (0..self.agents.len()).filter(|host| {
@@ -109,8 +109,8 @@ impl World {
             .flat_map(|host| wals(&self.agents[host], true))
             .filter(|other| other.identity.cluster_id == cluster)
             .map(|other| other.log)
-            .chain(copies.continued.get(&cluster).copied())
-            .fold(self.best_backup(cluster), u64::max);
+            .chain(copies.carried_over_writes.get(&cluster).copied())
+            .fold(self.best_backup_writes(cluster), u64::max);
         if writes_elsewhere < acknowledged {
             self.broken = Some(format!(
                 "a destroyed volume had {acknowledged} acknowledged writes of {cluster}, and other copies have {writes_elsewhere}"

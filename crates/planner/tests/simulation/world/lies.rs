@@ -14,7 +14,7 @@ use super::World;
 use crate::chance::Chance;
 
 /// An operation ends within this many ticks, and so does a deployment.
-const ENDS_WITHIN: u64 = 1_500;
+const OPERATION_TIMEOUT_TICKS: u64 = 1_500;
 
 /// Any action that a wrong observation triggers shows within this many ticks.
 const SETTLE_TICKS: u64 = 20;
@@ -65,7 +65,7 @@ pub(super) struct Liar {
 }
 
 impl Liar {
-    pub(super) fn calendar(&self, now: Timestamp) -> Timestamp {
+    pub(super) fn wall_clock_time(&self, now: Timestamp) -> Timestamp {
         Timestamp(now.0.saturating_add_signed(self.clock_offset_ms))
     }
 
@@ -130,7 +130,7 @@ impl Liar {
 
 /// The members, volumes and tasks that a run has used, and whether it lost the quorum.
 #[derive(Debug, Default)]
-pub(crate) struct Cost {
+pub(crate) struct RunCost {
     members: BTreeSet<MemberId>,
     volumes: BTreeSet<ReservationId>,
     tasks: BTreeSet<TaskId>,
@@ -139,11 +139,11 @@ pub(crate) struct Cost {
     pub(crate) ticks: u64,
 }
 
-impl Cost {
+impl RunCost {
     /// Fails if this run cost more than the `undisturbed` one. A needlessly replaced member or
     /// volume shows as an additional one, and a needless stop as an additional task.
-    pub(crate) fn validate(&self, undisturbed: &Cost) -> Result<(), String> {
-        let counts = |cost: &Cost| {
+    pub(crate) fn validate(&self, undisturbed: &RunCost) -> Result<(), String> {
+        let counts = |cost: &RunCost| {
             [
                 ("members", cost.members.len()),
                 ("volumes", cost.volumes.len()),
@@ -170,21 +170,21 @@ impl World {
         &mut self,
         seed: u64,
         lies: &BTreeMap<u64, Lie>,
-    ) -> Result<Cost, String> {
+    ) -> Result<RunCost, String> {
         self.now = self.now.plus(100 * CLOCK_STEP);
         self.liar.history = Some(BTreeMap::new());
-        self.settle(&mut Cost::default(), 0, |_, _| {})?;
+        self.run_until_settled(&mut RunCost::default(), 0, |_, _| {})?;
         let tls = self.model.target.tls;
         match self.pick(10) {
             0 => {}
             1 => self.reboot_a_host(),
             _ => self.begin_planned_work(),
         }
-        let (mut cost, mut rng) = (Cost::default(), Chance::new(!seed));
+        let (mut cost, mut rng) = (RunCost::default(), Chance::new(!seed));
         let last_lie = lies.keys().last().copied().unwrap_or_default();
-        self.settle(&mut cost, last_lie, |world, tick| {
+        self.run_until_settled(&mut cost, last_lie, |world, tick| {
             if let Some(lie) = lies.get(&tick) {
-                world.tell_lie(*lie, &mut rng);
+                world.inject_lie(*lie, &mut rng);
             }
         })?;
         self.check_end_state()?;
@@ -198,7 +198,7 @@ impl World {
 
     /// Returns the ticks at which to inject `lie` in an operation that takes `ticks`: a single
     /// random tick for even seeds, and a series of ticks for odd seeds.
-    pub(crate) fn lies(seed: u64, lie: Lie, ticks: u64) -> BTreeMap<u64, Lie> {
+    pub(crate) fn lie_schedule(seed: u64, lie: Lie, ticks: u64) -> BTreeMap<u64, Lie> {
         let mut rng = Chance::new(seed ^ 0x11e5);
         if seed.is_multiple_of(2) {
             return [(rng.below(ticks + 1), lie)].into();
@@ -214,26 +214,26 @@ impl World {
         lie_ticks.take(50).map(|tick| (tick, lie)).collect()
     }
 
-    fn settle(
+    fn run_until_settled(
         &mut self,
-        cost: &mut Cost,
+        cost: &mut RunCost,
         min_ticks: u64,
         mut before_tick: impl FnMut(&mut World, u64),
     ) -> Result<(), String> {
-        for tick in 0..ENDS_WITHIN {
+        for tick in 0..OPERATION_TIMEOUT_TICKS {
             before_tick(self, tick);
             self.step()?;
-            self.add_to(cost);
+            self.accumulate_cost(cost);
             if !self.is_converged() {
                 cost.ticks = tick;
             } else if tick > cost.ticks.max(min_ticks) + SETTLE_TICKS {
                 return Ok(());
             }
         }
-        Err(format!("not well after {ENDS_WITHIN} s"))
+        Err(format!("not well after {OPERATION_TIMEOUT_TICKS} s"))
     }
 
-    fn add_to(&self, cost: &mut Cost) {
+    fn accumulate_cost(&self, cost: &mut RunCost) {
         for cluster in self.etcd.clusters.values() {
             cost.members.extend(cluster.members.keys());
         }
@@ -253,7 +253,7 @@ impl World {
         self.etcd.stop(&task.spec.identity);
     }
 
-    fn tell_lie(&mut self, lie: Lie, rng: &mut Chance) {
+    fn inject_lie(&mut self, lie: Lie, rng: &mut Chance) {
         let step_ms = i64::try_from(CLOCK_STEP.as_millis()).unwrap();
         let pods: Vec<SlotName> = self.model.state.slots().names().collect();
         let pod = pods[usize::try_from(rng.below(pods.len() as u64)).unwrap()];
@@ -267,7 +267,7 @@ impl World {
         // starts at the wall-clock time.
         if rng.once_in(4) {
             self.crash();
-            self.now = self.liar.calendar(self.now);
+            self.now = self.liar.wall_clock_time(self.now);
             self.liar.clock_offset_ms = 0;
         }
     }

@@ -18,7 +18,7 @@ use super::{Agent, World};
 use crate::etcd::Wal;
 
 /// After this many ticks, the scheduler has noticed that an agent has returned or died.
-const NOTICED_AFTER: u64 = 20;
+const DETECTION_TIMEOUT_TICKS: u64 = 20;
 
 #[derive(Default)]
 pub(super) struct Lineage {
@@ -28,18 +28,18 @@ pub(super) struct Lineage {
     /// The clusters that have had a leader, the oldest first.
     pub(super) clusters: Vec<ClusterId>,
     /// For each agent, the tick at which its host was last switched off or on.
-    pub(super) switched_at: BTreeMap<usize, u64>,
+    pub(super) power_switched_at: BTreeMap<usize, u64>,
     /// The volumes on which an adoption has started etcd.
-    started: BTreeSet<ReservationId>,
+    started_volumes: BTreeSet<ReservationId>,
     /// The replaced clusters that the scheduler has started without an operator's command, each
     /// with the evidence that a later cluster exists.
-    started_in_doubt: BTreeMap<ClusterId, String>,
+    started_despite_evidence: BTreeMap<ClusterId, String>,
     /// The end of each member's set-aside WAL, as far as it has been reported to the scheduler.
-    pub(super) reported: BTreeMap<MemberId, LogPosition>,
+    pub(super) reported_wal_ends: BTreeMap<MemberId, LogPosition>,
     /// The hosts that the operator has fenced or declared gone, and that have not returned.
-    pub(super) given_up: BTreeSet<usize>,
+    pub(super) abandoned_hosts: BTreeSet<usize>,
     /// Whether the operator has requested a restore or reseed whose new cluster has not served yet.
-    pub(super) is_replacement_ordered: bool,
+    pub(super) is_restore_pending: bool,
     pub(super) is_state_lost: bool,
     /// Whether the scheduler runs with an older copy of its state.
     pub(super) is_state_outdated: bool,
@@ -47,7 +47,7 @@ pub(super) struct Lineage {
     /// operator.
     pub(super) startable_since: Option<u64>,
     /// How often the operator has run each advised command.
-    followed: BTreeMap<String, u32>,
+    advised_command_counts: BTreeMap<String, u32>,
 }
 
 impl Lineage {
@@ -72,7 +72,7 @@ impl World {
             if cluster.leader.is_none() {
                 continue;
             }
-            if let Some(evidence) = self.lineage.started_in_doubt.get(id) {
+            if let Some(evidence) = self.lineage.started_despite_evidence.get(id) {
                 return Err(format!(
                     "the replaced cluster {id} serves, although {evidence}"
                 ));
@@ -82,7 +82,7 @@ impl World {
                 // the newest from here on.
                 self.lineage.clusters.retain(|known| known != id);
                 self.lineage.clusters.push(*id);
-                self.lineage.is_replacement_ordered = false;
+                self.lineage.is_restore_pending = false;
             }
         }
         Ok(())
@@ -90,7 +90,7 @@ impl World {
 
     /// Checks and records the first start of etcd on an adopted volume, whose cluster the scheduler
     /// does not know.
-    pub(super) fn note_adopted_start(
+    pub(super) fn record_adopted_start(
         &mut self,
         spec: &LaunchSpec,
         volume: &ReservationId,
@@ -98,7 +98,7 @@ impl World {
         let is_first = self.lineage.is_checked
             && spec.identity.is_unknown()
             && !spec.paused
-            && self.lineage.started.insert(volume.clone());
+            && self.lineage.started_volumes.insert(volume.clone());
         let mut held = self
             .agents
             .iter()
@@ -121,8 +121,10 @@ impl World {
                 spec.pod
             ));
         }
-        if let Some(evidence) = self.evidence_against(cluster, spec) {
-            self.lineage.started_in_doubt.insert(cluster, evidence);
+        if let Some(evidence) = self.evidence_of_later_cluster(cluster, spec) {
+            self.lineage
+                .started_despite_evidence
+                .insert(cluster, evidence);
         }
     }
 
@@ -157,7 +159,7 @@ impl World {
         Ok(())
     }
 
-    fn evidence_against(
+    fn evidence_of_later_cluster(
         &self,
         cluster: ClusterId,
         launched: &LaunchSpec,
@@ -165,7 +167,7 @@ impl World {
         let is_later = |other: ClusterId| self.lineage.is_later(other, cluster);
         for (id, task) in &self.tasks {
             let is_same_pod = task.spec.pod.current() == launched.pod.current();
-            let is_given_up = self.lineage.given_up.contains(&task.agent);
+            let is_given_up = self.lineage.abandoned_hosts.contains(&task.agent);
             if is_later(task.spec.identity.cluster_id)
                 && (task.label.is_some() || is_same_pod && !is_given_up)
             {
@@ -174,33 +176,37 @@ impl World {
         }
         for (number, agent) in self.agents.iter().enumerate() {
             let mut in_place = wals(agent, false);
-            if self.is_noticed_up(number)
+            if self.is_known_to_be_up(number)
                 && in_place.any(|wal| is_later(wal.identity.cluster_id))
             {
                 return Some(format!("{} has a later one", agent.id));
             }
         }
-        let mut backed_up = self.shut_out.backups.keys();
+        let mut backed_up = self.shut_out.scheduled_backups.keys();
         let later = backed_up.find(|other| is_later(**other))?;
         Some(format!("the store has a backup of {later}"))
     }
 
     pub(super) fn is_power_state_noticed(&self, agent: usize) -> bool {
-        let switched_at = self.lineage.switched_at.get(&agent);
-        switched_at.is_none_or(|at| self.tick >= at + NOTICED_AFTER)
+        let switched_at = self.lineage.power_switched_at.get(&agent);
+        switched_at.is_none_or(|at| self.tick >= at + DETECTION_TIMEOUT_TICKS)
     }
 
-    pub(super) fn is_noticed_up(&self, agent: usize) -> bool {
+    pub(super) fn is_known_to_be_up(&self, agent: usize) -> bool {
         !self.agents[agent].is_dead && self.is_power_state_noticed(agent)
     }
 
     /// Checks an advised command that the operator runs: it must not be advised again and again,
     /// and a restore or reseed must use the newest data.
-    pub(super) fn check_followed(&mut self, action: &Action) {
+    pub(super) fn check_advised_command(&mut self, action: &Action) {
         if !self.lineage.is_checked {
             return;
         }
-        let times = self.lineage.followed.entry(action.to_string()).or_default();
+        let times = self
+            .lineage
+            .advised_command_counts
+            .entry(action.to_string())
+            .or_default();
         *times += 1;
         // These commands may be needed several times: a pod's volumes may return one after the
         // other, and each is saved and released.
@@ -214,17 +220,17 @@ impl World {
         if *times > allowed {
             self.broken = Some(format!("{action} is advised again"));
         }
-        if let Some(chosen) = self.chosen_by(action)
-            && let Some(newer) = self.newer_than(chosen)
+        if let Some(chosen) = self.restore_source_of(action)
+            && let Some(newer) = self.describe_newer_copy(chosen)
         {
             self.broken = Some(format!("{action} leads to {chosen:?}, but {newer}"));
         }
         match action {
             Action::AgentGone { host } => {
-                self.lineage.given_up.extend(self.agent_at(host))
+                self.lineage.abandoned_hosts.extend(self.agent_at(host))
             }
             Action::Reseed { .. } | Action::Restore { .. } => {
-                self.lineage.is_replacement_ordered = true;
+                self.lineage.is_restore_pending = true;
             }
             _ => {}
         }
@@ -232,7 +238,7 @@ impl World {
 
     /// Returns the cluster and the number of writes that a restore or reseed would continue from,
     /// or `None` for any other action.
-    fn chosen_by(&self, action: &Action) -> Option<(ClusterId, u64)> {
+    fn restore_source_of(&self, action: &Action) -> Option<(ClusterId, u64)> {
         if let Action::Restore { backup, .. } = action {
             let cluster = match backup.parse() {
                 Ok(cluster) if backup != "1" => cluster,
@@ -246,8 +252,10 @@ impl World {
             // Advice with the placeholder `BACKUP` is only right if no readable volume has data of
             // the last cluster.
             return match self.lineage.clusters.last() {
-                Some(last) if is_placeholder => Some((*last, self.backed_up(*last))),
-                _ => Some((cluster, self.best_backup(cluster))),
+                Some(last) if is_placeholder => {
+                    Some((*last, self.scheduled_backup_writes(*last)))
+                }
+                _ => Some((cluster, self.best_backup_writes(cluster))),
             };
         }
         let (event, _) = command_for(action)?
@@ -277,18 +285,18 @@ impl World {
     /// Describes a copy of the data that has writes which the chosen copy lacks, or returns `None`
     /// if there is none. A copy counts if it can be read, or if the operator has not given up on
     /// its host.
-    fn newer_than(&self, (cluster, log): (ClusterId, u64)) -> Option<String> {
+    fn describe_newer_copy(&self, (cluster, log): (ClusterId, u64)) -> Option<String> {
         let is_newer = |other: ClusterId, writes: u64| {
             self.lineage.is_later(other, cluster) || other == cluster && writes > log
         };
         for (number, agent) in self.agents.iter().enumerate() {
             let is_relevant = if agent.is_dead {
-                self.is_awaited(number)
+                self.is_host_awaited(number)
             } else {
                 self.is_power_state_noticed(number)
             };
             // Ignore a learner's data, because no command can start a cluster from it. A restore
-            // has to save it, which `check_deleted` verifies.
+            // has to save it, which `check_deleted_wal` verifies.
             let is_learner = |wal: &&Wal| {
                 self.stored.slots().values().any(|slot| {
                     matches!(slot.membership(), Membership::Learner(learner) if learner.member_id == wal.identity.member_id)
@@ -302,14 +310,14 @@ impl World {
                 return Some(format!("{} has newer data", agent.id));
             }
         }
-        let mut backups = self.shut_out.backups.iter();
+        let mut backups = self.shut_out.scheduled_backups.iter();
         let (other, _) = backups.find(|(other, end)| is_newer(**other, end.index))?;
         Some(format!("the backup of {other} is newer"))
     }
 
     /// Whether the scheduler should wait for this dead host: it can know of a voter's volume there,
     /// and the operator has not given up on the host.
-    fn is_awaited(&self, agent: usize) -> bool {
+    fn is_host_awaited(&self, agent: usize) -> bool {
         let is_voter = |wal: &Wal| {
             let cluster = self.etcd.clusters.get(&wal.identity.cluster_id);
             let member =
@@ -321,7 +329,7 @@ impl World {
         let is_known = !self.lineage.is_state_lost
             || self.tasks.values().any(|task| task.agent == agent);
         is_known
-            && !self.lineage.given_up.contains(&agent)
+            && !self.lineage.abandoned_hosts.contains(&agent)
             && wals(&self.agents[agent], true).any(is_voter)
     }
 
@@ -334,14 +342,17 @@ impl World {
                 .flat_map(|volume| &volume.contents().copies)
                 .filter_map(|copy| copy.found)
         };
-        self.lineage.reported.retain(|member, end| {
+        self.lineage.reported_wal_ends.retain(|member, end| {
             copies().any(|kept| (kept.owner.member_id, kept.log_end) == (*member, *end))
         });
     }
 
     /// Checks two choices in the state `next`: a new learner is not added on a host that is off,
     /// and a rollback starts from the newest reported data.
-    pub(super) fn check_choices(&mut self, next: &PersistedState) -> Result<(), String> {
+    pub(super) fn check_learner_and_rollback_choices(
+        &mut self,
+        next: &PersistedState,
+    ) -> Result<(), String> {
         for (pod, slot) in next.slots().iter() {
             let before = self.stored.slots().get(pod).map(|slot| slot.membership());
             let is_new = matches!(slot.membership(), Membership::Adding { .. })
@@ -369,7 +380,10 @@ impl World {
             return Ok(());
         };
         let reported = |source: &MemberData| {
-            let end = self.lineage.reported.get(&source.identity.member_id)?;
+            let end = self
+                .lineage
+                .reported_wal_ends
+                .get(&source.identity.member_id)?;
             Some((end.term, end.index))
         };
         let newest = restore.rollback_sources.iter().filter_map(reported).max();

@@ -2,12 +2,13 @@
 //! next scheduler adopts the service from what the master and the members report.
 
 use etcd_planner::model::adoption::{
-    FoundReservation, FoundService, FoundTask, NotAdopted, needs_of_found_reservation,
+    AdoptionRefusal, FoundReservation, FoundService, FoundTask,
+    needs_of_found_reservation,
 };
 use etcd_planner::model::offer::ExecutorId;
 use etcd_planner::model::state::{Holds, PlacementStage};
 use etcd_planner::model::target::Network;
-use etcd_planner::{adopt, adopt_remaining};
+use etcd_planner::{adopt, adopt_allowing_minority};
 
 use super::*;
 
@@ -26,7 +27,7 @@ pub(super) fn cluster_and_member_ids(identity: &Identity) -> SupersededIdentity 
 /// Returns the identity of the member that a launch runs on `disk`. A scheduler that has lost its
 /// state knows no token and perhaps no IDs, and the identity then comes from the volume's guard
 /// file.
-pub(super) fn identity_on(disk: &Disk, spec: &LaunchSpec) -> Option<Identity> {
+pub(super) fn launched_identity(disk: &Disk, spec: &LaunchSpec) -> Option<Identity> {
     let guard_identity = disk.guard.as_ref().map(|(identity, _)| identity);
     let matches_launch = |guard_identity: &&Identity| {
         spec.identity.is_unknown()
@@ -66,7 +67,7 @@ impl World {
     /// Searches for an earlier service and tries to adopt it. Returns whether the scheduler may
     /// then subscribe to Mesos.
     pub(super) fn try_adoption(&mut self) -> bool {
-        let found = self.found();
+        let found = self.found_service();
         if found.reservations.is_empty() {
             // If all hosts of an earlier service are gone, the scheduler cannot know of it, so a
             // new cluster may form.
@@ -75,7 +76,7 @@ impl World {
         }
         let (id, target) = (&self.model.target_id, &self.model.target);
         let adopted = if self.stored.may_adopt_minority() {
-            adopt_remaining(&found, (id, target), self.now)
+            adopt_allowing_minority(&found, (id, target), self.now)
         } else {
             adopt(&found, (id, target), self.now)
         };
@@ -95,8 +96,8 @@ impl World {
     }
 
     /// Makes the operator follow the advice in the reason why the service was not adopted.
-    pub(super) fn follow_adoption_advice(&mut self, why: &NotAdopted) {
-        if let NotAdopted::MoreMembers(members) = why
+    pub(super) fn follow_adoption_advice(&mut self, why: &AdoptionRefusal) {
+        if let AdoptionRefusal::MoreMembers(members) = why
             && *members > self.model.target.members
         {
             let mut last_pods = self.etcd.clusters.values().filter_map(|cluster| {
@@ -112,7 +113,7 @@ impl World {
             self.set_target(*members, heartbeat);
         }
         // The missing volumes will not come back, so the operator deletes the rest and reinstalls.
-        if matches!(why, NotAdopted::VolumesMissing { .. })
+        if matches!(why, AdoptionRefusal::VolumesMissing { .. })
             && !self.faulty()
             && !self.lineage.is_checked
         {
@@ -144,12 +145,12 @@ impl World {
         let present = self.agents.iter().filter(|agent| is_agent_present(agent));
         let reservations = present.flat_map(|agent| {
             let reserved = agent.reserved.values();
-            reserved.map(|held| self.place_found(agent, held))
+            reserved.map(|held| self.found_reservation(agent, held))
         });
         reservations.collect()
     }
 
-    pub(super) fn found(&self) -> FoundService {
+    pub(super) fn found_service(&self) -> FoundService {
         let members = || {
             self.tasks
                 .iter()
@@ -177,7 +178,7 @@ impl World {
             reservation.placement.notes.holds = task.and_then(|(_, task)| {
                 Some(Holds {
                     cluster_id: task.label?,
-                    started_ms: self.liar.calendar(task.since).0,
+                    started_ms: self.liar.wall_clock_time(task.since).0,
                     members: None,
                 })
             });
@@ -186,7 +187,8 @@ impl World {
         let answers = answers.filter_map(|task| self.answer_of(&task.spec.identity));
         FoundService {
             framework_id: self.framework_id(),
-            reserved_as: (self.frameworks > 0).then(|| FrameworkId("f0".into())),
+            reservation_framework_id: (self.frameworks > 0)
+                .then(|| FrameworkId("f0".into())),
             framework_user: USER.into(),
             reservations,
             tasks: self.member_tasks(),
@@ -213,7 +215,11 @@ impl World {
         found.collect()
     }
 
-    fn place_found(&self, agent: &Agent, reservation: &Reserved) -> FoundReservation {
+    fn found_reservation(
+        &self,
+        agent: &Agent,
+        reservation: &Reserved,
+    ) -> FoundReservation {
         let mut tasks = self.tasks.values().map(|task| &task.placement);
         let task_placement =
             tasks.find(|it| it.reservation_id == reservation.placement.reservation_id);

@@ -3,7 +3,7 @@
 use etcd_planner::model::offer;
 use etcd_planner::model::target::DiskRequirement;
 
-use super::updates::Value;
+use super::updates::ValueKind;
 use super::*;
 
 /// etcd refuses to add a member unless all have been connected for so many
@@ -193,7 +193,7 @@ impl World {
 
     /// Every agent has a free disk of the kind and size that the target needs.
     fn wanted_disk(&self, agent: &Agent) -> Option<offer::Disk> {
-        if self.updates.value == Value::FitsNowhere {
+        if self.updates.value == ValueKind::FitsNowhere {
             return None;
         }
         let target = &self.model.target;
@@ -223,9 +223,11 @@ impl World {
             operator::IS_REFUSED => TrialVerdict::Refused {
                 why: "bad flag".into(),
             },
-            _ if self.updates.value == Value::RefusedByTrial => TrialVerdict::Refused {
-                why: "no such user or flag".into(),
-            },
+            _ if self.updates.value == ValueKind::RefusedByTrial => {
+                TrialVerdict::Refused {
+                    why: "no such user or flag".into(),
+                }
+            }
             _ => TrialVerdict::Taken,
         };
         let is_there = |task: &&Task| {
@@ -236,7 +238,7 @@ impl World {
         let Some(task) = self.tasks.values().find(is_there) else {
             return;
         };
-        self.updates.tried.insert(task.spec.pod);
+        self.updates.trialed_pods.insert(task.spec.pod);
         self.inbox.push(Event::Tried(TrialAnswer {
             format: FORMAT,
             id: id.to_owned(),
@@ -300,7 +302,7 @@ impl World {
     }
 
     pub(super) fn carry_out(&mut self, effect: &Effect) -> Result<(), String> {
-        if self.refuse_operation(effect) {
+        if self.refuse_effect(effect) {
             return Ok(());
         }
         match effect {
@@ -405,7 +407,7 @@ impl World {
                 Ok(())
             }),
             Effect::RenewCertificates { pod, .. } => {
-                let signed_by = self.stored.authority().signs_for_peers();
+                let signed_by = self.stored.ca_state().signs_for_peers();
                 let pod = self.stored.slots().get(*pod);
                 let id = pod.and_then(|pod| pod.membership().member_id());
                 let mut clusters = self.etcd.clusters.values_mut();
@@ -768,7 +770,7 @@ impl World {
         if held.volumes.values().any(|disk| disk.is_read_only)
             && self
                 .hidden
-                .known_read_only
+                .reported_read_only
                 .contains(&placement.reservation_id)
         {
             self.broken = Some(format!(
@@ -785,7 +787,10 @@ impl World {
         };
         let mut logs = held.volumes.values().filter_map(|disk| disk.wal.as_ref());
         let is_kept = self.stored.uninstall().is_none();
-        let is_warned = self.restores.warned.contains(&placement.reservation_id);
+        let is_warned = self
+            .restores
+            .released_despite_warning
+            .contains(&placement.reservation_id);
         if is_kept && logs.any(|wal| is_of_a_member(&wal.identity)) {
             self.destroyed_data = Some(placement.hostname.to_string());
         }
@@ -803,7 +808,7 @@ impl World {
             disk.wal
                 .iter()
                 .chain(&disk.kept)
-                .for_each(|wal| self.check_deleted(wal));
+                .for_each(|wal| self.check_deleted_wal(wal));
         }
         Ok(())
     }

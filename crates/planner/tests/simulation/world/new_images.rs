@@ -1,13 +1,15 @@
 //! Simulates a script that replaces all hosts one after the other, as for a new machine image. The
 //! script relies only on the exit codes of `agent drain` and `agent may-delete`.
 
-use etcd_planner::changes::agents::{HostNeeded, validate_drain, validate_host_deletion};
+use etcd_planner::changes::agents::{
+    HostDeletionBlocker, validate_drain, validate_host_deletion,
+};
 use etcd_planner::model::command::Command;
 
 use super::*;
 
 /// The tick at which the script begins, by which time the service is deployed.
-const BEGINS_AT: u64 = 60;
+const SCRIPT_START_TICK: u64 = 60;
 
 impl World {
     /// Runs one step of the script: asks whether the oldest remaining host may be deleted, and then
@@ -15,7 +17,8 @@ impl World {
     pub(super) fn replace_hosts(&mut self) {
         let mut old = 0..self.faults.old_hosts;
         let old = old.find(|number| !self.agents[*number].is_dead);
-        let is_script_active = self.tick >= BEGINS_AT && self.faulty() || self.only_obeys;
+        let is_script_active =
+            self.tick >= SCRIPT_START_TICK && self.faulty() || self.only_obeys;
         let Some(number) = old.filter(|_| is_script_active) else {
             return;
         };
@@ -25,7 +28,7 @@ impl World {
         let by = "a script".to_owned();
         match validation {
             Ok(()) => self.delete_host(number),
-            Err(HostNeeded::HasStopped(pod)) => {
+            Err(HostDeletionBlocker::HasStoppedMember(pod)) => {
                 self.inbox.push(Command::ResumePod { pod }.by("alice"));
             }
             Err(why) if why.may_clear_by_itself() => {}

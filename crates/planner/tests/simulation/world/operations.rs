@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use etcd_launch::{ClusterId, MemberId, SlotName};
 use etcd_planner::Event;
 use etcd_planner::commands::operations::{
-    FailureMode, StartedWith, progress, record_start,
+    FailureMode, StartupOptionsChange, progress, record_start,
 };
 use etcd_planner::model::offer::{Hostname, TaskId};
 use etcd_planner::model::overrides::PlanName;
@@ -16,23 +16,23 @@ use etcd_planner::model::state::{
     TargetId, UpdateGoal,
 };
 
-use super::overlapping_commands::tell;
+use super::overlapping_commands::plan_command;
 use super::{Task, TaskPhase, World};
 use crate::etcd::Cluster;
 
 /// What the simulation records in order to check the results of operations.
 #[derive(Default)]
-pub(super) struct Evidence {
+pub(super) struct OperationEvidence {
     /// The total number of defragmentations that the simulated etcd has run.
     pub(super) defragmentations: u64,
-    at_start: BTreeMap<OperationId, Snapshot>,
+    at_start: BTreeMap<OperationId, StateAtStart>,
     /// For each operation that ended without success, the setbacks that had occurred by the time it
     /// ended.
     setbacks: BTreeMap<OperationId, Vec<FailureMode>>,
 }
 
 /// The state of the simulation when an operation was first persisted.
-struct Snapshot {
+struct StateAtStart {
     cluster: Option<ClusterId>,
     /// The member of each pod, with its host.
     members: BTreeMap<SlotName, (MemberId, Hostname)>,
@@ -48,10 +48,13 @@ fn runs_etcd(task: &Task) -> bool {
 impl World {
     /// Checks the operation results that `next` adds to the persisted state, and that no earlier
     /// result changes.
-    pub(super) fn check_results(&mut self, next: &PersistedState) -> Result<(), String> {
+    pub(super) fn check_operation_results(
+        &mut self,
+        next: &PersistedState,
+    ) -> Result<(), String> {
         for operation in next.operations().all() {
             if !self.evidence.at_start.contains_key(&operation.id) {
-                let snapshot = self.snapshot();
+                let snapshot = self.capture_start_state();
                 self.evidence.at_start.insert(operation.id, snapshot);
             }
             let result = operation.end.as_ref().map(|(_, result)| result);
@@ -61,7 +64,7 @@ impl World {
                 (Some((_, earlier)), _) => result == Some(earlier),
                 (None, None) => true,
                 (None, Some(OperationResult::Succeeded)) => {
-                    self.is_reached(operation, next)
+                    self.is_goal_reached(operation, next)
                 }
                 (None, Some(_)) => {
                     let setbacks = self.setbacks(operation, next);
@@ -77,7 +80,7 @@ impl World {
     }
 
     /// Persists the target `to`, as a scheduler does when it starts with changed options.
-    pub(super) fn store_target_of_start(&mut self, to: TargetId) {
+    pub(super) fn store_startup_target(&mut self, to: TargetId) {
         let from = std::mem::replace(self.stored.edit_target(), to.clone());
         if from != to {
             let update = UpdateGoal {
@@ -87,14 +90,14 @@ impl World {
             };
             record_start(
                 &mut self.stored,
-                StartedWith::Update(update),
+                StartupOptionsChange::Update(update),
                 "the options file",
                 self.now,
             );
         }
     }
 
-    fn snapshot(&self) -> Snapshot {
+    fn capture_start_state(&self) -> StateAtStart {
         let members = self.stored.slots().iter().filter_map(|(pod, slot)| {
             let host = slot.placement()?.hostname.clone();
             Some((pod, (slot.membership().member_id()?, host)))
@@ -117,7 +120,7 @@ impl World {
                     }
             )
         });
-        Snapshot {
+        StateAtStart {
             cluster: self.stored.cluster().id(),
             members: members.collect(),
             tasks: running.map(|(id, _)| id.clone()).collect(),
@@ -147,7 +150,7 @@ impl World {
         launches.filter_map(|launch| self.tasks.get_key_value(&launch.task_id))
     }
 
-    fn is_empty(&self, host: &Hostname) -> bool {
+    fn is_host_empty(&self, host: &Hostname) -> bool {
         let mut agents = self.agents.iter();
         agents
             .all(|agent| agent.host != host.0 || agent.gone || agent.reserved.is_empty())
@@ -156,13 +159,13 @@ impl World {
     /// Whether the simulation confirms that `operation` has reached its goal. A fault may strike
     /// between reaching the goal and reporting the result, so this checks only what no fault can
     /// undo.
-    fn is_reached(&self, operation: &Operation, state: &PersistedState) -> bool {
+    fn is_goal_reached(&self, operation: &Operation, state: &PersistedState) -> bool {
         let start = &self.evidence.at_start[&operation.id];
         let has_cluster = self.cluster_of(state).is_some();
         match &operation.goal {
             Goal::Stored => self.stored.operations().get(operation.id).is_none(),
             Goal::Pod(pod, goal) => self.is_pod_goal_reached(*pod, goal, state),
-            Goal::Drain(host) => self.is_empty(host),
+            Goal::Drain(host) => self.is_host_empty(host),
             Goal::GoneHost(host, ..) => {
                 let mut members = start
                     .members
@@ -252,7 +255,8 @@ impl World {
         let start = &self.evidence.at_start[&operation.id];
         // Not every operation covers the whole plan: an operator may also resume a plan, or repeat
         // one of its steps.
-        let is_whole_plan = operation.request == tell(PlanVerb::Start, plan).to_string();
+        let is_whole_plan =
+            operation.request == plan_command(PlanVerb::Start, plan).to_string();
         match plan {
             PlanName::Maintenance => {
                 self.evidence.defragmentations > start.defragmentations
@@ -302,7 +306,7 @@ impl World {
         // manual asks for a rolling restart afterwards.
         let launches = state.slots().values().filter_map(|slot| slot.running());
         let adopted: Vec<&TaskId> = launches
-            .filter(|launch| Some(launch.issued) <= state.adopted())
+            .filter(|launch| Some(launch.issued) <= state.adopted_at())
             .map(|launch| &launch.task_id)
             .collect();
         let mut running = self
@@ -359,7 +363,7 @@ impl World {
             {
                 setbacks.push(FailureMode::NewMember);
             }
-            Goal::Drain(host) if !self.is_empty(host) => {
+            Goal::Drain(host) if !self.is_host_empty(host) => {
                 setbacks.push(FailureMode::HostNeeded)
             }
             Goal::Restore { .. } if !has_new_cluster => {
@@ -371,7 +375,7 @@ impl World {
     }
 
     /// Whether `setback` had occurred when operation `id` ended without success.
-    pub(super) fn has_suffered(&self, id: OperationId, setback: FailureMode) -> bool {
+    pub(super) fn had_setback(&self, id: OperationId, setback: FailureMode) -> bool {
         self.evidence
             .setbacks
             .get(&id)

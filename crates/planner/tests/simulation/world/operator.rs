@@ -10,8 +10,8 @@ use etcd_planner::model::plan_command::{PlanCommand, PlanVerb};
 use etcd_planner::model::programs::EtcdVersion;
 use etcd_planner::model::state::ShutdownStage;
 use etcd_planner::model::state::{
-    EndKind, MaintenanceRequest, MembersPhase, Membership, NewPlace, Placement,
-    ReplaceCause, ReplaceOptions, Slot,
+    EndKind, MaintenanceRequest, MembersPhase, Membership, Placement, ReplaceCause,
+    ReplaceLocation, ReplaceOptions, Slot,
 };
 use etcd_planner::model::versions;
 
@@ -57,7 +57,7 @@ impl World {
             }
             return;
         }
-        self.stop_or_start();
+        self.stop_or_start_cluster();
         if self.faults.follows_status() {
             self.follow_status();
         } else if self.obeys && self.tick.is_multiple_of(GOES_ON_EVERY) {
@@ -108,7 +108,7 @@ impl World {
             }
             // The whole plan leaves out the volumes that nobody has read.
             for former in self.stored.left_volumes().to_vec() {
-                if self.shown_as_unsaved().contains(former.id()) {
+                if self.volumes_reported_unsaved().contains(former.id()) {
                     self.release_volumes(former.pod().slot());
                 }
             }
@@ -212,7 +212,7 @@ impl World {
                 condition.candidates.iter().any(needs_choice)
             };
             if let Some(outage) = conditions.iter().find(has_choice) {
-                self.follow(outage);
+                self.follow_advice(outage);
             }
         }
     }
@@ -246,7 +246,7 @@ impl World {
     /// The right disk is gone, so members with an older one begin anew.
     fn reset_older_copies(&mut self) {
         let how = ReplaceOptions {
-            place: NewPlace::InPlace,
+            place: ReplaceLocation::InPlace,
             force: false,
         };
         let pods = self.model.state.slots().iter().filter(|(_, pod)| {
@@ -297,10 +297,10 @@ impl World {
             return;
         }
         let place = [
-            NewPlace::Any,
-            NewPlace::Any,
-            NewPlace::InPlace,
-            NewPlace::Elsewhere,
+            ReplaceLocation::Any,
+            ReplaceLocation::Any,
+            ReplaceLocation::InPlace,
+            ReplaceLocation::Elsewhere,
         ][self.pick(4)];
         let force = self.chance.once_in(4);
         let how = ReplaceOptions { place, force };
@@ -343,9 +343,9 @@ impl World {
         let event = match which {
             0 => Command::PausePod { pod }.by(by()),
             1 => Command::RestartPod { pod }.by("alice"),
-            2 => replace(NewPlace::Any, false),
-            3 => replace(NewPlace::Any, true),
-            4 => replace(NewPlace::InPlace, false),
+            2 => replace(ReplaceLocation::Any, false),
+            3 => replace(ReplaceLocation::Any, true),
+            4 => replace(ReplaceLocation::InPlace, false),
             5 => return self.set_target(self.model.target.members, 150),
             6 => Event::from(MaintenanceRequest {
                 pod: Some(pod),

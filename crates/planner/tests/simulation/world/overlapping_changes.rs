@@ -11,7 +11,7 @@ use etcd_planner::model::state::{ReplaceCause, ReplaceOptions};
 use super::World;
 
 /// The time limit in ticks, which is enough to move each of nine members.
-const ENDS_WITHIN: u64 = 2_500;
+const CONVERGENCE_TIMEOUT_TICKS: u64 = 2_500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
@@ -45,7 +45,7 @@ impl Change {
 impl World {
     /// Begins both changes, and runs until the service has converged. If `host_dies` is set, a
     /// member's host dies before one of the changes or after both.
-    pub(crate) fn overlap(
+    pub(crate) fn run_overlapping_changes(
         &mut self,
         changes: [Change; 2],
         host_dies: bool,
@@ -57,17 +57,19 @@ impl World {
             // Kill the host only when the cluster tolerates a failure. While a member is stopped
             // for a change, a second failure may cost the quorum.
             if dies_before.take_if(|before| *before == step).is_some() {
-                self.run_until(ENDS_WITHIN, |world| world.tolerates_a_failure())?;
+                self.run_until(CONVERGENCE_TIMEOUT_TICKS, |world| {
+                    world.tolerates_a_failure()
+                })?;
                 self.kill_any_member_host();
             }
             if let Some(change) = changes.get(step) {
-                self.begin(*change);
+                self.begin_change(*change);
             }
             for _ in 0..=self.chance.below(30) {
                 self.step()?;
             }
         }
-        self.run_until(ENDS_WITHIN, |world| {
+        self.run_until(CONVERGENCE_TIMEOUT_TICKS, |world| {
             if world.tick.is_multiple_of(10) {
                 world.tell_plan(
                     PlanVerb::Continue,
@@ -85,7 +87,7 @@ impl World {
         self.only_obeys = true;
         self.roll_out()?;
         let pod = self.kill_any_member_host();
-        self.begin(Change::Grow);
+        self.begin_change(Change::Grow);
         for _ in 0..15 + self.chance.below(30) {
             self.step()?;
         }
@@ -103,7 +105,7 @@ impl World {
         !is_stopping && self.current_cluster().unwrap().tolerates(1, &[], self.tick)
     }
 
-    pub(super) fn begin(&mut self, change: Change) {
+    pub(super) fn begin_change(&mut self, change: Change) {
         self.note(|| format!("the operator begins: {change:?}"));
         let mut target = self.model.target.clone();
         match change {
@@ -119,7 +121,7 @@ impl World {
             Change::Restart => target.tuning.snapshot_count += 1,
             Change::Move => target.needs.peer_port += 1,
         }
-        self.start_with(target);
+        self.restart_with_target(target);
     }
 
     /// Requests the replacement of each member on a dead host, as `status` advises. Does nothing if

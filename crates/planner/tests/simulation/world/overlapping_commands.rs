@@ -12,14 +12,14 @@ use etcd_planner::model::offer::Hostname;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
 use etcd_planner::model::state::{
-    Goal, NewPlace, Operation, OperationId, OperationResult, Stage, TargetId,
+    Goal, Operation, OperationId, OperationResult, ReplaceLocation, Stage, TargetId,
 };
 use etcd_planner::{Target, Timestamp};
 
 use super::World;
 use crate::chance::by_seed;
 
-const ENDS_WITHIN: u64 = 1_500;
+const OPERATION_TIMEOUT_TICKS: u64 = 1_500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OverlappedCommand {
@@ -44,7 +44,7 @@ pub(crate) enum OverlappedCommand {
 }
 
 impl OverlappedCommand {
-    const FIRST: [OverlappedCommand; 12] = [
+    const FIRST_COMMANDS: [OverlappedCommand; 12] = [
         OverlappedCommand::Restart,
         OverlappedCommand::Replace,
         OverlappedCommand::Reset,
@@ -63,12 +63,12 @@ impl OverlappedCommand {
     /// first few cover every command.
     pub(crate) fn pair(seed: u64) -> [OverlappedCommand; 2] {
         let second = [
-            &OverlappedCommand::FIRST[..],
+            &OverlappedCommand::FIRST_COMMANDS[..],
             &[OverlappedCommand::Undo, OverlappedCommand::Uninstall],
         ]
         .concat();
         [
-            by_seed(seed, &OverlappedCommand::FIRST),
+            by_seed(seed, &OverlappedCommand::FIRST_COMMANDS),
             by_seed(seed / 12 + 5 * (seed % 12), &second),
         ]
     }
@@ -76,10 +76,10 @@ impl OverlappedCommand {
 
 /// What the second command's preview predicts for the first command's operation, or `None` if it
 /// does not mention that operation.
-type Claim = Option<Relation>;
+type PredictedRelation = Option<Relation>;
 
 impl World {
-    pub(crate) fn preview_beside(
+    pub(crate) fn compare_overlap_preview(
         &mut self,
         [first, second]: [OverlappedCommand; 2],
     ) -> Result<(), String> {
@@ -109,7 +109,9 @@ impl World {
             self.any_pod()
         };
         let command = match second {
-            OverlappedCommand::Undo => self.undo(first, pod, (original_id, original)),
+            OverlappedCommand::Undo => {
+                self.undo_command(first, pod, (original_id, original))
+            }
             kind => self.command_of(kind, other),
         };
         let prediction = overlaps(&self.model.state, &self.model.target, &command)
@@ -117,7 +119,8 @@ impl World {
             .find(|overlap| overlap.running.id == running)
             .map(|overlap| overlap.relation);
         self.note(|| format!("the preview of \"{command}\" says {prediction:?}"));
-        let (defragmented, voters) = (self.defragmentations(), self.voters_by_pod());
+        let (defragmented, voters) =
+            (self.defragmentation_end_times(), self.voters_by_pod());
         let rollout = match &command {
             Command::ChangeTarget { target, .. } => Some(self.preview_of(target)),
             _ => None,
@@ -156,7 +159,7 @@ impl World {
             compare_members(&rollout, &voters, &self.voters_by_pod(), replaced_anyway)
                 .map_err(|error| format!("{error}: {rollout:?}"))?;
         }
-        self.check_claim(prediction, running, second_id, &defragmented)
+        self.check_predicted_relation(prediction, running, second_id, &defragmented)
             .map_err(|error| {
                 format!(
                     "{prediction:?} was previewed, but {error}: {:?}",
@@ -176,8 +179,12 @@ impl World {
         let mut target = self.model.target.clone();
         match kind {
             OverlappedCommand::Restart => return Command::RestartPod { pod },
-            OverlappedCommand::Replace => return Command::replace(pod, NewPlace::Any),
-            OverlappedCommand::Reset => return Command::replace(pod, NewPlace::InPlace),
+            OverlappedCommand::Replace => {
+                return Command::replace(pod, ReplaceLocation::Any);
+            }
+            OverlappedCommand::Reset => {
+                return Command::replace(pod, ReplaceLocation::InPlace);
+            }
             OverlappedCommand::Pause => return Command::PausePod { pod },
             OverlappedCommand::Drain => {
                 let task = self.tasks.values().find(|task| task.spec.pod == pod);
@@ -192,7 +199,7 @@ impl World {
                 };
             }
             OverlappedCommand::RollingRestart => {
-                return tell(PlanVerb::Start, PlanName::RollingRestart);
+                return plan_command(PlanVerb::Start, PlanName::RollingRestart);
             }
             OverlappedCommand::Restore => {
                 return Command::Restore {
@@ -213,10 +220,10 @@ impl World {
             OverlappedCommand::Grow => target.members += 2,
             OverlappedCommand::Shrink => target.members -= 2,
         }
-        self.change_to(TargetId(format!("t{}", self.tick)), target)
+        self.change_target_command(TargetId(format!("t{}", self.tick)), target)
     }
 
-    fn undo(
+    fn undo_command(
         &self,
         first: OverlappedCommand,
         pod: SlotName,
@@ -227,24 +234,26 @@ impl World {
             | OverlappedCommand::Reset
             | OverlappedCommand::Drain => Command::CancelReplace { pod },
             OverlappedCommand::Pause => Command::ResumePod { pod },
-            OverlappedCommand::Defragment => tell(PlanVerb::Stop, PlanName::Maintenance),
-            OverlappedCommand::RollingRestart => {
-                tell(PlanVerb::Stop, PlanName::RollingRestart)
+            OverlappedCommand::Defragment => {
+                plan_command(PlanVerb::Stop, PlanName::Maintenance)
             }
-            OverlappedCommand::Restore => tell(PlanVerb::Stop, PlanName::Restore),
+            OverlappedCommand::RollingRestart => {
+                plan_command(PlanVerb::Stop, PlanName::RollingRestart)
+            }
+            OverlappedCommand::Restore => plan_command(PlanVerb::Stop, PlanName::Restore),
             OverlappedCommand::Tune
             | OverlappedCommand::Move
             | OverlappedCommand::Grow
-            | OverlappedCommand::Shrink => self.change_to(id, target),
+            | OverlappedCommand::Shrink => self.change_target_command(id, target),
             OverlappedCommand::Restart
             | OverlappedCommand::Undo
             | OverlappedCommand::Uninstall => {
-                tell(PlanVerb::ForceComplete, PlanName::Recovery)
+                plan_command(PlanVerb::ForceComplete, PlanName::Recovery)
             }
         }
     }
 
-    pub(super) fn change_to(&self, id: TargetId, target: Target) -> Command {
+    pub(super) fn change_target_command(&self, id: TargetId, target: Target) -> Command {
         let current = &self.model.target;
         let options = [
             (
@@ -294,7 +303,7 @@ impl World {
     /// Runs until all operations have ended. Meanwhile the operator resumes paused pods, which
     /// would hold up other work, and keeps the volumes that may have unsaved data.
     pub(super) fn finish_operations(&mut self) -> Result<(), String> {
-        self.run_until(ENDS_WITHIN, |world| {
+        self.run_until(OPERATION_TIMEOUT_TICKS, |world| {
             if world.tick.is_multiple_of(10) {
                 world.list_agents();
                 world.tell_plan(
@@ -349,7 +358,7 @@ impl World {
     }
 
     /// Returns when each defragmentation of the latest maintenance round ended.
-    fn defragmentations(&self) -> BTreeSet<Timestamp> {
+    fn defragmentation_end_times(&self) -> BTreeSet<Timestamp> {
         let steps = self
             .stored
             .maintenance()
@@ -364,9 +373,9 @@ impl World {
             .collect()
     }
 
-    fn check_claim(
+    fn check_predicted_relation(
         &self,
-        prediction: Claim,
+        prediction: PredictedRelation,
         running: OperationId,
         second_id: OperationId,
         defragmented: &BTreeSet<Timestamp>,
@@ -381,11 +390,11 @@ impl World {
                 matches!(first, OperationResult::Superseded { by, .. } if by == second_id)
             }
             Some(Relation::MayFail(setback) | Relation::Conflicts(setback, _)) => {
-                first == OperationResult::Succeeded || self.has_suffered(running, setback)
+                first == OperationResult::Succeeded || self.had_setback(running, setback)
             }
             Some(
                 Relation::MayPrevent(_)
-                | Relation::GoesFirst
+                | Relation::RunningGoesFirst
                 | Relation::Continues
                 | Relation::Merged
                 | Relation::Paused,
@@ -397,7 +406,7 @@ impl World {
         }
         let is_excused = match prediction {
             Some(Relation::MayPrevent(setback) | Relation::Conflicts(_, setback)) => {
-                self.has_suffered(second_id, setback)
+                self.had_setback(second_id, setback)
             }
             _ => false,
         };
@@ -407,17 +416,17 @@ impl World {
             );
         }
         let has_overtaken = self
-            .defragmentations()
+            .defragmentation_end_times()
             .difference(defragmented)
             .any(|at| *at < ended_at);
-        if prediction == Some(Relation::GoesFirst) && has_overtaken {
+        if prediction == Some(Relation::RunningGoesFirst) && has_overtaken {
             return Err("the new operation has not waited");
         }
         Ok(())
     }
 }
 
-pub(super) fn tell(verb: PlanVerb, plan: PlanName) -> Command {
+pub(super) fn plan_command(verb: PlanVerb, plan: PlanName) -> Command {
     Command::TellPlan {
         verb,
         part: PlanPart::plan(plan),

@@ -16,9 +16,9 @@ use etcd_planner::model::state::{MembersPhase, ReplaceOptions};
 
 use super::World;
 
-const DONE_WITHIN: u64 = 2_500;
+const OPERATION_TIMEOUT_TICKS: u64 = 2_500;
 /// Within this many ticks, Mesos and the scheduler have noticed a lost host.
-const NOTICED_WITHIN: u64 = 70;
+const DETECTION_TIMEOUT_TICKS: u64 = 70;
 /// Without faults, an operation passes all its stages within this many ticks.
 const OPERATION_TICKS: u64 = 30;
 const MAX_ABSENCE_TICKS: u64 = 400;
@@ -47,14 +47,14 @@ impl World {
         self.obeys = self.chance.once_in(2);
         self.labels_tasks = !self.chance.once_in(3);
         self.reader.waits_until = u64::MAX;
-        self.run_until(DONE_WITHIN, |world| world.has_all_voters())?;
+        self.run_until(OPERATION_TIMEOUT_TICKS, |world| world.has_all_voters())?;
 
         let (mut older_state, mut permanently_lost) = (None, Vec::new());
         for _ in 0..self.chance.below(4) {
             let operation = self.pick_operation();
             let copy = self.copy_state();
             let fenced = self.begin_operation(operation)?;
-            self.finish(operation)?;
+            self.run_operation_to_end(operation)?;
             if older_state.is_none() || self.chance.once_in(2) {
                 older_state = Some(copy);
             }
@@ -65,7 +65,7 @@ impl World {
                     self.power_on(agent);
                 }
             }
-            self.pass(NOTICED_WITHIN)?;
+            self.run_ticks(DETECTION_TIMEOUT_TICKS)?;
         }
 
         if ends_with_scale_in {
@@ -96,7 +96,7 @@ impl World {
             }
             unfinished_operation = None;
         }
-        self.recover(&host_returns, unfinished_operation)
+        self.run_recovery(&host_returns, unfinished_operation)
     }
 
     /// Scales in by two members without releasing their volumes. Then ends all etcd processes,
@@ -108,23 +108,23 @@ impl World {
         self.begin_operation(Operation::Shrink)?;
         if self.chance.once_in(4) {
             let ticks = self.chance.below(OPERATION_TICKS);
-            self.pass(ticks)?;
+            self.run_ticks(ticks)?;
         } else {
-            self.finish(Operation::Shrink)?;
-            self.pass(NOTICED_WITHIN)?;
+            self.run_operation_to_end(Operation::Shrink)?;
+            self.run_ticks(DETECTION_TIMEOUT_TICKS)?;
         }
         let mut host_returns = self.lose_hosts();
         host_returns.retain(|(_, agent)| !permanently_lost.contains(agent));
-        self.cut_power();
+        self.end_tasks_on_live_hosts();
         if !self.try_to_lose_state() {
             return Ok(());
         }
-        self.recover(&host_returns, None)
+        self.run_recovery(&host_returns, None)
     }
 
     /// Ends the tasks on all hosts that are up, as a power cut does. Mesos then lists only the
     /// tasks on the hosts that stay off.
-    fn cut_power(&mut self) {
+    fn end_tasks_on_live_hosts(&mut self) {
         let tasks = self.tasks.iter();
         let rebooted = tasks.filter(|(_, task)| !self.agents[task.agent].is_dead);
         for id in rebooted.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
@@ -138,11 +138,11 @@ impl World {
         self.lineage.is_checked = true;
         self.obeys = self.chance.once_in(2);
         self.reader.waits_until = u64::MAX;
-        self.run_until(DONE_WITHIN, |world| world.has_all_voters())?;
-        self.pass(NOTICED_WITHIN)?;
+        self.run_until(OPERATION_TIMEOUT_TICKS, |world| world.has_all_voters())?;
+        self.run_ticks(DETECTION_TIMEOUT_TICKS)?;
         self.begin_operation(Operation::Replace)?;
-        self.finish(Operation::Replace)?;
-        self.pass(NOTICED_WITHIN)?;
+        self.run_operation_to_end(Operation::Replace)?;
+        self.run_ticks(DETECTION_TIMEOUT_TICKS)?;
 
         for pod in 0..self.model.target.members {
             let host = self
@@ -153,7 +153,7 @@ impl World {
             }
         }
         let host_returns = self.lose_hosts();
-        self.recover(&host_returns, None)
+        self.run_recovery(&host_returns, None)
     }
 
     fn pick_operation(&mut self) -> Operation {
@@ -192,16 +192,16 @@ impl World {
             self.kill_host(host);
             self.add_an_agent();
         }
-        self.pass(NOTICED_WITHIN)?;
+        self.run_ticks(DETECTION_TIMEOUT_TICKS)?;
 
         if operation == Operation::Replace {
             // The replacement gives up the old volume but loses no write, because the other members
             // have them all.
             let volume = self.stored.reservation_of(fenced[0]).cloned();
-            self.restores.warned.extend(volume);
+            self.restores.released_despite_warning.extend(volume);
         } else if !matches!(operation, Operation::Shrink | Operation::Grow) {
-            self.lineage.given_up.extend(&hosts);
-            self.lineage.is_replacement_ordered = true;
+            self.lineage.abandoned_hosts.extend(&hosts);
+            self.lineage.is_restore_pending = true;
         }
         let command = match operation {
             Operation::Replace => Command::ReplacePod {
@@ -223,20 +223,20 @@ impl World {
                     members - 2,
                     self.model.target.tuning.heartbeat_interval_ms,
                 );
-                return self.pass(1).map(|()| hosts);
+                return self.run_ticks(1).map(|()| hosts);
             }
             Operation::Grow => {
                 self.add_an_agent();
                 self.add_an_agent();
                 self.set_target(5, self.model.target.tuning.heartbeat_interval_ms);
-                return self.pass(1).map(|()| hosts);
+                return self.run_ticks(1).map(|()| hosts);
             }
         };
         let (event, _) = command
             .validate(&self.model, "alice".into())
             .map_err(|refusal| format!("{operation:?}: {refusal}"))?;
         self.inbox.push(event);
-        self.pass(1).map(|()| hosts)
+        self.run_ticks(1).map(|()| hosts)
     }
 
     fn continue_operation(&mut self, operation: Operation) -> Result<(), String> {
@@ -264,8 +264,8 @@ impl World {
         }];
     }
 
-    fn finish(&mut self, operation: Operation) -> Result<(), String> {
-        for _ in 0..DONE_WITHIN {
+    fn run_operation_to_end(&mut self, operation: Operation) -> Result<(), String> {
+        for _ in 0..OPERATION_TIMEOUT_TICKS {
             if self.has_all_voters() {
                 return Ok(());
             }
@@ -286,7 +286,7 @@ impl World {
                 .all(|pod| member_status::of(&self.model, SlotName::of(pod)).is_serving())
     }
 
-    fn pass(&mut self, ticks: u64) -> Result<(), String> {
+    fn run_ticks(&mut self, ticks: u64) -> Result<(), String> {
         (0..ticks).try_for_each(|_| self.step())
     }
 
@@ -342,24 +342,27 @@ impl World {
     /// service.
     fn try_to_lose_state(&mut self) -> bool {
         if let Some(&cluster) = self.lineage.clusters.last() {
-            let saved = self.backed_up(cluster);
-            self.restores.protected.entry(cluster).or_insert(saved);
+            let saved = self.scheduled_backup_writes(cluster);
+            self.restores
+                .protected_clusters
+                .entry(cluster)
+                .or_insert(saved);
         }
         if self.chance.once_in(3) {
-            self.cut_power();
+            self.end_tasks_on_live_hosts();
         }
         self.faults.lost_states = 1;
         self.faults.teardowns = self.chance.once_in(4);
         self.lose_the_state();
         (self.lineage.is_state_lost, self.lineage.is_state_outdated) = (true, false);
-        self.lineage.is_replacement_ordered = false;
-        self.lineage.given_up.clear();
+        self.lineage.is_restore_pending = false;
+        self.lineage.abandoned_hosts.clear();
         // Without the state, the remaining evidence decides which cluster may serve.
         self.formed.clear();
-        !self.found().reservations.is_empty()
+        !self.found_service().reservations.is_empty()
     }
 
-    fn recover(
+    fn run_recovery(
         &mut self,
         host_returns: &[(u64, usize)],
         mut operation: Option<Operation>,
@@ -368,18 +371,18 @@ impl World {
         let patience = [0, 100, MAX_ABSENCE_TICKS + 50][self.pick(3)];
         let (start, last_return) =
             (self.tick, host_returns.iter().map(|(tick, _)| *tick).max());
-        self.reader.waits_until = start + NOTICED_WITHIN;
+        self.reader.waits_until = start + DETECTION_TIMEOUT_TICKS;
         if operation.is_none() {
             self.etcd.blocks.clear();
         }
-        for _ in 0..DONE_WITHIN {
+        for _ in 0..OPERATION_TIMEOUT_TICKS {
             self.reader.waits_for_hosts = self.tick < start + patience;
             for &(tick, agent) in host_returns {
                 if tick == self.tick {
                     self.power_on(agent);
                 }
             }
-            if self.tick == start + NOTICED_WITHIN {
+            if self.tick == start + DETECTION_TIMEOUT_TICKS {
                 // From here on, the operator only follows the advice of `status`.
                 operation = None;
                 self.etcd.blocks.clear();
@@ -392,7 +395,7 @@ impl World {
                 Some(operation) => self.continue_operation(operation)?,
                 None => self.step()?,
             }
-            if Some(self.tick - NOTICED_WITHIN.min(self.tick)) > last_return
+            if Some(self.tick - DETECTION_TIMEOUT_TICKS.min(self.tick)) > last_return
                 && self.is_converged()
             {
                 return self.check_end_state();

@@ -10,7 +10,7 @@ use crate::etcd::FirewallRule;
 
 /// The time limit in ticks, which is enough for two faults that each need a failed restart and a
 /// replacement.
-const REPAIRED_WITHIN: u64 = 1_500;
+const REPAIR_TIMEOUT_TICKS: u64 = 1_500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PermanentFault {
@@ -29,11 +29,11 @@ enum PermanentFault {
 pub(super) struct PermanentFaults {
     by_agent: BTreeMap<usize, PermanentFault>,
     /// The actions of the restart remedies that the operator has already tried.
-    tried: Vec<Vec<Action>>,
+    tried_restarts: Vec<Vec<Action>>,
 }
 
 impl PermanentFaults {
-    pub(super) fn exist(&self) -> bool {
+    pub(super) fn has_any(&self) -> bool {
         !self.by_agent.is_empty()
     }
 
@@ -54,11 +54,11 @@ impl PermanentFaults {
     /// no peer port, and restarts each pod only once.
     pub(super) fn is_worth_trying(&mut self, remedy: &Remedy) -> bool {
         match remedy.actions.last() {
-            _ if !self.exist() => true,
+            _ if !self.has_any() => true,
             Some(Action::OpenPeerPort { .. }) => false,
             Some(Action::RestartPod { .. }) => {
-                let is_new = !self.tried.contains(&remedy.actions);
-                self.tried.push(remedy.actions.clone());
+                let is_new = !self.tried_restarts.contains(&remedy.actions);
+                self.tried_restarts.push(remedy.actions.clone());
                 is_new
             }
             _ => true,
@@ -69,8 +69,8 @@ impl PermanentFaults {
 impl World {
     /// Gives the hosts of a minority of the members a permanent fault each, and runs until the
     /// cluster is healthy without those hosts.
-    pub(crate) fn outlive_permanent_faults(&mut self) -> Result<(), String> {
-        self.run_until(REPAIRED_WITHIN, |world| world.is_converged())?;
+    pub(crate) fn run_permanent_fault_scenario(&mut self) -> Result<(), String> {
+        self.run_until(REPAIR_TIMEOUT_TICKS, |world| world.is_converged())?;
         let cluster_id = self.formed.first().copied();
         let mut agents: Vec<usize> = self.tasks.values().map(|task| task.agent).collect();
         for _ in 0..=self.chance.below(u64::from(self.model.target.members / 2)) {
@@ -79,7 +79,7 @@ impl World {
             let agent = agents.swap_remove(self.pick(agents.len() as u64));
             self.break_host(agent);
         }
-        self.run_until(REPAIRED_WITHIN, |world| {
+        self.run_until(REPAIR_TIMEOUT_TICKS, |world| {
             world
                 .model
                 .state
@@ -87,7 +87,7 @@ impl World {
                 .values()
                 .filter_map(|slot| world.tasks.get(&slot.running()?.task_id))
                 .all(|task| !world.permanent.by_agent.contains_key(&task.agent))
-                && Verdict::of(&world.conditions()) == Verdict::Healthy
+                && Verdict::from_conditions(&world.conditions()) == Verdict::Healthy
                 && world.model.state.slots().values().count()
                     == usize::from(world.model.target.members)
         })?;
@@ -95,7 +95,7 @@ impl World {
         // it lost no acknowledged write.
         let is_intact = self.formed.first() == cluster_id.as_ref()
             && self.current_cluster().is_some_and(|cluster| {
-                cluster.works(self.tick)
+                cluster.is_fully_available(self.tick)
                     && cluster.members.len() == usize::from(self.model.target.members)
             });
         if is_intact {

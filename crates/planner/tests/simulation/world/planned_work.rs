@@ -4,16 +4,16 @@ use etcd_launch::SlotName;
 use etcd_planner::commands::validation::Command;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::model::state::{NewPlace, ReplaceOptions};
+use etcd_planner::model::state::{ReplaceLocation, ReplaceOptions};
 
 use super::World;
 
 /// While the service is converged, new work begins with a chance of one in this many per tick.
-const BEGINS_ONCE_IN: u64 = 5;
+const NEW_WORK_ONCE_IN: u64 = 5;
 
 impl World {
     pub(super) fn do_planned_work(&mut self) {
-        if self.is_converged() && self.chance.once_in(BEGINS_ONCE_IN) {
+        if self.is_converged() && self.chance.once_in(NEW_WORK_ONCE_IN) {
             self.begin_planned_work();
         }
     }
@@ -35,9 +35,9 @@ impl World {
             .hostname
             .clone();
         let command = match self.pick(12) {
-            0 => replace(NewPlace::Any),
-            1 => replace(NewPlace::Elsewhere),
-            2 => replace(NewPlace::InPlace),
+            0 => replace(ReplaceLocation::Any),
+            1 => replace(ReplaceLocation::Elsewhere),
+            2 => replace(ReplaceLocation::InPlace),
             3 => Command::RestartPod { pod },
             4 => Command::DrainAgent { host },
             5 => Command::Maintain {

@@ -4,11 +4,11 @@
 use super::*;
 
 /// While faults are injected, the power fails with a chance of one in this many per tick.
-pub(super) const CUT_ONCE_IN: u64 = 60;
+pub(super) const POWER_CUT_ONCE_IN: u64 = 60;
 
 impl World {
     /// Cuts the power of one host, or of all hosts together with the Mesos masters.
-    pub(super) fn cut_the_power(&mut self) {
+    pub(super) fn inject_power_cut(&mut self) {
         self.faults.power_cuts -= 1;
         let agent = self.pick(self.agents.len() as u64);
         if self.chance.once_in(2) {

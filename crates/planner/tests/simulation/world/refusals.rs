@@ -10,7 +10,7 @@ use super::World;
 
 /// The beginnings of quoted commands that are not checked, because they change nothing or are
 /// incomplete.
-const NOT_FOR_THE_PLANNER: [&str; 7] = [
+const UNCHECKED_COMMAND_PREFIXES: [&str; 7] = [
     "`status",
     "`plan status",
     "`plan watch",
@@ -46,7 +46,7 @@ impl World {
                 .step_by(2)
                 .map(|line| format!("`{line}`"))
             {
-                if NOT_FOR_THE_PLANNER
+                if UNCHECKED_COMMAND_PREFIXES
                     .iter()
                     .any(|start| quoted_command.starts_with(start))
                 {

@@ -13,20 +13,20 @@ use etcd_planner::{Effect, Event};
 
 use super::World;
 
-const REASON: &str = "not authorized";
-const REFUSED_FOR: u64 = 600;
+const REFUSAL_MESSAGE: &str = "not authorized";
+const REFUSAL_DURATION_TICKS: u64 = 600;
 
-pub(super) struct Refusing {
+pub(super) struct RefusingMaster {
     /// Whether the master reports the refusal. Mesos before 1.8 drops an operation silently.
     gives_feedback: bool,
     /// For each pod, the ticks at which the scheduler sent an ACCEPT call.
-    calls: BTreeMap<SlotName, Vec<u64>>,
+    accept_ticks: BTreeMap<SlotName, Vec<u64>>,
 }
 
 impl World {
     /// Refuses `effect` if it is an offer operation and the master is currently refusing them.
     /// Returns whether it was refused.
-    pub(super) fn refuse_operation(&mut self, effect: &Effect) -> bool {
+    pub(super) fn refuse_effect(&mut self, effect: &Effect) -> bool {
         let (
             Some(refusing),
             Effect::Accept { pod, offer_id, .. } | Effect::Release { pod, offer_id, .. },
@@ -34,7 +34,11 @@ impl World {
         else {
             return false;
         };
-        refusing.calls.entry(*pod).or_default().push(self.tick);
+        refusing
+            .accept_ticks
+            .entry(*pod)
+            .or_default()
+            .push(self.tick);
         let gives_feedback = refusing.gives_feedback;
         for agent in &mut self.agents {
             agent.offered.take_if(|offered| offered == offer_id);
@@ -46,7 +50,7 @@ impl World {
             ],
             Effect::Accept { operations, .. } => operations
                 .iter()
-                .filter_map(|operation| self.refuse_one(operation))
+                .filter_map(|operation| self.refuse_offer_operation(operation))
                 .collect(),
             _ => Vec::new(),
         };
@@ -56,7 +60,7 @@ impl World {
                 .map(|id| OperationStatus {
                     id,
                     verdict: OperationVerdict::Failed,
-                    words: REASON.into(),
+                    words: REFUSAL_MESSAGE.into(),
                 });
         self.inbox.extend(statuses.map(Event::OperationStatus));
         true
@@ -64,7 +68,10 @@ impl World {
 
     /// Returns the ID under which the failure of `operation` is reported. A launch has none, and
     /// gets a failed task status instead.
-    fn refuse_one(&mut self, operation: &OfferOperation) -> Option<OperationId> {
+    fn refuse_offer_operation(
+        &mut self,
+        operation: &OfferOperation,
+    ) -> Option<OperationId> {
         match operation {
             OfferOperation::Reserve(placement) => Some(placement.reserve_operation()),
             OfferOperation::CreateVolume(placement) => Some(placement.create_operation()),
@@ -74,7 +81,7 @@ impl World {
             OfferOperation::Launch(order) => {
                 let mut status =
                     self.status(&order.task_id, TaskVerdict::Over(TaskEnd::Failed), None);
-                status.words = REASON.into();
+                status.words = REFUSAL_MESSAGE.into();
                 self.inbox.push(Event::TaskStatus(status));
                 None
             }
@@ -90,14 +97,14 @@ impl World {
         for _ in 0..self.faults.until {
             self.step()?;
         }
-        self.refusing = Some(Refusing {
+        self.refusing = Some(RefusingMaster {
             gives_feedback,
-            calls: BTreeMap::new(),
+            accept_ticks: BTreeMap::new(),
         });
-        for _ in 0..REFUSED_FOR {
+        for _ in 0..REFUSAL_DURATION_TICKS {
             self.step()?;
         }
-        let calls = self.refusing.take().unwrap().calls;
+        let calls = self.refusing.take().unwrap().accept_ticks;
         for (pod, ticks) in &calls {
             if ticks
                 .windows(2)
@@ -114,7 +121,7 @@ impl World {
         let explains = |condition: &Condition| {
             condition.is_fault()
                 && condition.needs_operator()
-                && (!gives_feedback || condition.cause.contains(REASON))
+                && (!gives_feedback || condition.cause.contains(REFUSAL_MESSAGE))
         };
         let conditions = self.conditions();
         if is_still_refused && !conditions.iter().any(explains) {

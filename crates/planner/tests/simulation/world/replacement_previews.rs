@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use etcd_launch::SlotName;
 use etcd_planner::commands::validation::Command;
 use etcd_planner::model::offer::{Hostname, VolumeId};
-use etcd_planner::model::state::{NewPlace, ReplaceOptions};
+use etcd_planner::model::state::{ReplaceLocation, ReplaceOptions};
 
 use super::World;
 use crate::chance::by_seed;
 
 /// The time limit, which is enough for the search for an agent and a whole replacement after it.
-const ENDS_WITHIN_TICKS: u64 = 260;
+const REPLACEMENT_TIMEOUT_TICKS: u64 = 260;
 
 /// How long the service must look converged before a replacement counts as ended. This is longer
 /// than any pause between its steps.
@@ -52,7 +52,7 @@ pub(crate) struct ReplacementCase {
 impl ReplacementCase {
     /// Returns the test case for `seed`. The lengths of the lists are coprime, so any 1,320
     /// consecutive seeds cover every combination.
-    pub(crate) fn of_seed(seed: u64) -> Self {
+    pub(crate) fn from_seed(seed: u64) -> Self {
         use Complication::*;
         use SpareAgent::*;
         let (members, force) = by_seed(
@@ -70,11 +70,15 @@ impl ReplacementCase {
         );
         let place = by_seed(
             seed,
-            &[NewPlace::Any, NewPlace::InPlace, NewPlace::Elsewhere],
+            &[
+                ReplaceLocation::Any,
+                ReplaceLocation::InPlace,
+                ReplaceLocation::Elsewhere,
+            ],
         );
         ReplacementCase {
             members,
-            has_destination: place == NewPlace::Elsewhere && seed % 13 < 7,
+            has_destination: place == ReplaceLocation::Elsewhere && seed % 13 < 7,
             how: ReplaceOptions { place, force },
             spare: by_seed(seed, &[Free, Missing, Full, Free, Missing]),
             complication: by_seed(
@@ -152,17 +156,17 @@ impl Outcome {
         self.new.as_ref() == Some(&self.old)
     }
 
-    fn has_left_first(&self) -> bool {
+    fn has_old_left_first(&self) -> bool {
         self.is_old_removed && !self.were_both_listed
     }
 
-    fn has_stayed(&self) -> bool {
+    fn has_old_stayed(&self) -> bool {
         !self.is_old_removed && self.new.is_none()
     }
 
     fn compare(&self, preview: &str, case: ReplacementCase) -> Result<(), String> {
         for sentence in preview.trim_end_matches('.').split(". ") {
-            match self.confirms(sentence, case) {
+            match self.confirms_sentence(sentence, case) {
                 Some(true) => {}
                 Some(false) => {
                     return Err(format!("{sentence:?} was previewed: {self:?}"));
@@ -175,7 +179,7 @@ impl Outcome {
 
     /// Returns whether a sentence of the preview has come true, or `None` if this test does not
     /// know the sentence.
-    fn confirms(&self, sentence: &str, case: ReplacementCase) -> Option<bool> {
+    fn confirms_sentence(&self, sentence: &str, case: ReplacementCase) -> Option<bool> {
         // If the replacement is queued, the work ahead of it may take the spare agent or free one,
         // so only the outcome shows whether there was an offer.
         let is_offered = if case.is_queued() {
@@ -185,16 +189,16 @@ impl Outcome {
         };
         let offer = "If another agent offers enough resources within 60 s, ";
         if let Some(claim) = sentence.strip_prefix(offer) {
-            return Some(self.confirms(claim, case)? || !is_offered);
+            return Some(self.confirms_sentence(claim, case)? || !is_offered);
         }
         let has_other_volume =
             !self.has_moved() && self.new.as_ref().is_some_and(|new| *new != self.old);
         if sentence.contains("f its own agent has capacity for the new options, the old member leaves first") {
-            return Some(has_other_volume && self.has_left_first() || is_offered || self.has_stayed());
+            return Some(has_other_volume && self.has_old_left_first() || is_offered || self.has_old_stayed());
         }
         if let Some(claim) = sentence.strip_prefix("Otherwise ") {
             return Some(
-                self.confirms(claim, case)?
+                self.confirms_sentence(claim, case)?
                     || is_offered
                     || has_other_volume && case.is_queued(),
             );
@@ -202,30 +206,32 @@ impl Outcome {
         Some(match sentence {
             "The member is replaced in place: the old member leaves first"
             | "the member is replaced in place, and the old member leaves first" => {
-                self.is_in_place() && self.has_left_first()
+                self.is_in_place() && self.has_old_left_first()
             }
             "the new member joins there, and the old one leaves after that" => {
                 self.has_moved() && self.have_both_voted && self.is_old_removed
             }
             "the old member leaves first, and the new one joins there" => {
-                self.has_moved() && self.has_left_first()
+                self.has_moved() && self.has_old_left_first()
             }
-            "the old member stays" => self.has_stayed() && !self.is_pending,
-            "The old member does not serve, so it leaves first" => self.has_left_first(),
+            "the old member stays" => self.has_old_stayed() && !self.is_pending,
+            "The old member does not serve, so it leaves first" => {
+                self.has_old_left_first()
+            }
             "The new member goes to another agent, if one offers enough resources within 60 s" => {
                 self.has_moved() == is_offered
             }
             "The member's host is unreachable, so the replacement waits for an agent" => {
-                self.has_stayed() && self.is_pending && !is_offered
+                self.has_old_stayed() && self.is_pending && !is_offered
             }
             "The member's host is unreachable, so a replacement in place waits until it returns" => {
-                self.has_stayed() && self.is_pending
+                self.has_old_stayed() && self.is_pending
             }
             "The leader changes, so every lease gets its full time again" => {
                 self.was_leader
             }
             "For a moment, both members vote" => {
-                self.have_both_voted || self.has_stayed()
+                self.have_both_voted || self.has_old_stayed()
             }
             _ if let Some(work) = sentence.strip_prefix("It first waits for the ") => {
                 let mut named = work
@@ -312,13 +318,13 @@ impl World {
         });
         let outcome = self.watch_replacement(pod, cancel_at)?;
         if outcome.is_cancelled {
-            if !outcome.has_stayed() || outcome.is_pending {
+            if !outcome.has_old_stayed() || outcome.is_pending {
                 return Err(format!("the cancellation was accepted: {outcome:?}"));
             }
             return Ok(());
         }
         if destination.is_some()
-            && !outcome.has_stayed()
+            && !outcome.has_old_stayed()
             && outcome.new.as_ref().map(|new| new.agent) != destination
         {
             return Err(format!("--to has named agent {destination:?}: {outcome:?}"));
@@ -349,7 +355,7 @@ impl World {
             return Err(format!("other members have changed: {outcome:?}"));
         }
         if case.complication == Complication::ExcludedHost
-            && case.how.place != NewPlace::InPlace
+            && case.how.place != ReplaceLocation::InPlace
             && outcome.is_in_place()
         {
             return Err("the new member is on the excluded host".to_owned());
@@ -408,7 +414,7 @@ impl World {
                     self.agents[agent].host
                 );
                 target.placement = rules.parse().unwrap();
-                self.start_with(target);
+                self.restart_with_target(target);
             }
             Complication::DeadHost => self.kill_host(agent),
         }
@@ -418,7 +424,7 @@ impl World {
         if case.complication == Complication::BehindReplacement && case.members > 1 {
             let other = SlotName::of((pod.pod().0 + 1) % case.members);
             self.inbox
-                .push(Command::replace(other, NewPlace::Any).by("bob"));
+                .push(Command::replace(other, ReplaceLocation::Any).by("bob"));
         } else if case.complication == Complication::BehindGrowth && case.members > 1 {
             self.set_target(
                 case.members + 2,
@@ -459,7 +465,7 @@ impl World {
                 || slot.restart().is_some(),
         };
         let mut quiet_ticks = 0;
-        for tick in 0..ENDS_WITHIN_TICKS {
+        for tick in 0..REPLACEMENT_TIMEOUT_TICKS {
             if Some(tick) == cancel_at
                 && let Ok((event, _)) = (Command::CancelReplace { pod })
                     .validate(&self.model, "alice".to_owned())
@@ -532,13 +538,13 @@ fn may_be_refused(case: ReplacementCase) -> bool {
     );
     if case.members == 1 {
         return lacks_agent
-            || place == NewPlace::InPlace
+            || place == ReplaceLocation::InPlace
             || case.complication == Complication::DeadHost;
     }
     let has_to_move = match place {
-        NewPlace::Any => case.complication == Complication::ExcludedHost,
-        NewPlace::InPlace => false,
-        NewPlace::Elsewhere => true,
+        ReplaceLocation::Any => case.complication == Complication::ExcludedHost,
+        ReplaceLocation::InPlace => false,
+        ReplaceLocation::Elsewhere => true,
     };
     has_to_move && lacks_agent
 }

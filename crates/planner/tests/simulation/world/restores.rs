@@ -20,18 +20,18 @@ const REPORT_INTERVAL_TICKS: u64 = 30;
 pub(super) struct Restores {
     /// Maps the number of each restore to the member whose data it starts from (`None` for a
     /// backup) and to the cluster that it replaces.
-    choices: BTreeMap<u32, (Option<MemberData>, Option<ClusterId>)>,
+    sources_and_replaced: BTreeMap<u32, (Option<MemberData>, Option<ClusterId>)>,
     /// The staging job and the export job of each task, in that order.
     jobs: BTreeMap<TaskId, [Option<Job>; 2]>,
     /// The replaced clusters whose writes must not be lost, each with the number of its writes that
     /// are already saved.
-    pub(super) protected: BTreeMap<ClusterId, u64>,
+    pub(super) protected_clusters: BTreeMap<ClusterId, u64>,
     /// The volumes that the operator has released despite a warning that they may have unsaved
     /// data.
-    pub(super) warned: BTreeSet<ReservationId>,
+    pub(super) released_despite_warning: BTreeSet<ReservationId>,
     /// For each cluster, the highest number of its writes on a volume that the operator has
     /// released despite a warning.
-    pub(super) released: BTreeMap<ClusterId, u64>,
+    pub(super) released_writes: BTreeMap<ClusterId, u64>,
     /// The position of the last Raft entry in the most complete safety backup of each cluster.
     pub(super) safety_backups: BTreeMap<ClusterId, LogPosition>,
     /// The tick at which the scheduler last stopped a cluster in order to replace it. If no task
@@ -50,8 +50,8 @@ impl World {
                 ..
             }
         )
-        .then(|| self.shown_as_unsaved());
-        self.note_discarded(&event);
+        .then(|| self.volumes_reported_unsaved());
+        self.record_discarded_data(&event);
         if matches!(
             event,
             Event::Command {
@@ -62,7 +62,7 @@ impl World {
         {
             // The command gives up only the data that `status` has reported as unsaved.
             for data in self.model.state.unsaved_clusters() {
-                self.restores.protected.remove(&data.cluster_id);
+                self.restores.protected_clusters.remove(&data.cluster_id);
             }
         }
         if let Event::VolumeTold(report) = &event
@@ -75,22 +75,22 @@ impl World {
         {
             let kept = report.kept.iter().flatten();
             self.lineage
-                .reported
+                .reported_wal_ends
                 .extend(kept.map(|kept| (kept.owner.member_id, kept.log_end)));
         }
         self.model
-            .set_calendar(self.now, self.liar.calendar(self.now));
+            .set_calendar(self.now, self.liar.wall_clock_time(self.now));
         self.model.apply(event, self.now);
         if let Some(unsaved_before) = unsaved_before {
-            for volume in &unsaved_before - &self.shown_as_unsaved() {
-                self.note_released(volume);
+            for volume in &unsaved_before - &self.volumes_reported_unsaved() {
+                self.record_released_volume(volume);
             }
         }
     }
 
     /// Records that the operator has accepted the loss of the writes on this volume. Writes on
     /// other volumes stay protected.
-    fn note_released(&mut self, volume: ReservationId) {
+    fn record_released_volume(&mut self, volume: ReservationId) {
         let held = self
             .agents
             .iter()
@@ -99,18 +99,18 @@ impl World {
             for wal in disk.wal.iter().chain(&disk.kept) {
                 let writes = self
                     .restores
-                    .released
+                    .released_writes
                     .entry(wal.identity.cluster_id)
                     .or_default();
                 *writes = wal.log.max(*writes);
             }
         }
-        self.restores.warned.insert(volume);
+        self.restores.released_despite_warning.insert(volume);
     }
 
     /// Checks that the volumes still have every acknowledged write whenever the preview of a
     /// restore promises a complete safety backup. Once the restore has stopped the cluster,
-    /// `check_deleted` protects these writes.
+    /// `check_deleted_wal` protects these writes.
     pub(super) fn check_promised_safety_backup(&self) -> Result<(), String> {
         let cluster = self.model.state.cluster();
         let Some(cluster_id) = cluster.reported_id().filter(|_| cluster.is_formed())
@@ -119,7 +119,7 @@ impl World {
         };
         let is_promised = self.model.state.uninstall().is_none()
             && !self.lineage.is_state_outdated
-            && preview::safety_backup(&self.model, &[]) == SafetyBackup::Complete;
+            && preview::predict_safety_backup(&self.model, &[]) == SafetyBackup::Complete;
         // The scheduler cannot know of a lost or damaged volume before the loss has been reported.
         let is_reported = |pod: &SlotName| {
             let state = &self.model.state;
@@ -136,7 +136,7 @@ impl World {
                 disks.any(|disk| disk.wal.as_ref().is_some_and(|wal| !wal.is_damaged));
             is_intact
                 || placement.is_none()
-                || slot.notes().host_gone
+                || slot.reservation_flags().host_gone
                 || matches!(
                     state.volume_fault(*pod),
                     Some(VolumeFault::Missing | VolumeFault::Damaged)
@@ -176,7 +176,7 @@ impl World {
     ) -> Option<ClusterId> {
         let restore = state.restore()?;
         let member = restore.source()?.member();
-        match self.restores.choices.get(&restore.number) {
+        match self.restores.sources_and_replaced.get(&restore.number) {
             Some((chosen, replaced)) if *chosen == member => *replaced,
             // The simulation started in the middle of this restore, so the stored cluster is
             // already the restored one.
@@ -192,16 +192,18 @@ impl World {
     /// Records which cluster the state `next` stops in order to replace its data, whether or not
     /// that cluster was ever seen serving. Its writes are then protected from deletion, unless the
     /// restore skips the safety backup.
-    pub(super) fn note_replaced(&mut self, next: &PersistedState) {
+    pub(super) fn record_replaced_cluster(&mut self, next: &PersistedState) {
         if let Some((restore, source)) =
             next.restore().and_then(|it| Some((it, it.source()?)))
         {
             let choice = (source.member(), self.replaced_by_restore(next));
-            self.restores.choices.insert(restore.number, choice);
+            self.restores
+                .sources_and_replaced
+                .insert(restore.number, choice);
         } else if let Some(restore) = next.restore() {
-            self.restores.choices.remove(&restore.number);
+            self.restores.sources_and_replaced.remove(&restore.number);
         } else {
-            self.restores.choices.clear();
+            self.restores.sources_and_replaced.clear();
         }
         let live_cluster_id = |state: &PersistedState| {
             let is_live = matches!(
@@ -213,7 +215,7 @@ impl World {
         // After the scheduler has lost its state, it may continue a cluster that it had stopped.
         // That cluster no longer counts as replaced.
         self.restores
-            .protected
+            .protected_clusters
             .retain(|cluster, _| Some(*cluster) != live_cluster_id(next));
         let Some(cluster) = live_cluster_id(&self.stored)
             .filter(|old| Some(*old) != live_cluster_id(next))
@@ -232,19 +234,19 @@ impl World {
             let is_advised =
                 restore.is_some_and(|restore| restore.by.to_string() == ADVISED_OPERATOR);
             let restored = if is_advised {
-                self.backed_up(cluster)
+                self.scheduled_backup_writes(cluster)
             } else {
                 0
             };
-            self.restores.protected.insert(cluster, restored);
+            self.restores.protected_clusters.insert(cluster, restored);
         }
     }
 
     /// Fails the simulation if a WAL that has just been deleted had acknowledged writes of a
     /// protected cluster that are neither saved nor on another volume.
-    pub(super) fn check_deleted(&mut self, wal: &Wal) {
+    pub(super) fn check_deleted_wal(&mut self, wal: &Wal) {
         let cluster = wal.identity.cluster_id;
-        let Some(saved) = self.restores.protected.get(&cluster) else {
+        let Some(saved) = self.restores.protected_clusters.get(&cluster) else {
             return;
         };
         // Nothing is lost with a WAL of term 1, which has only the cluster's initial data, or with
@@ -275,7 +277,7 @@ impl World {
     /// Simulates the executor's data directory check before etcd starts: sets a former member's
     /// data aside, reseeds from it if the launch asks for that, and verifies that staged data
     /// matches the launch.
-    pub(super) fn set_aside(&mut self, id: &TaskId) {
+    pub(super) fn prepare_data_directory(&mut self, id: &TaskId) {
         let spec = self.tasks[id].spec.clone();
         let is_first_start = self.tasks[id].seen_log.is_none();
         let Some(disk) = self.disk_of(id).filter(|_| !spec.paused) else {
@@ -324,14 +326,14 @@ impl World {
         };
         disk.kept.extend(former_wal.take_if(is_kept));
         if let Some((cluster, log)) = reseeded {
-            self.last_copies.note_continued(cluster, log);
+            self.last_copies.record_carried_over_writes(cluster, log);
             self.restores
-                .protected
+                .protected_clusters
                 .entry(cluster)
                 .and_modify(|saved| *saved = log.max(*saved));
         }
         if let Some(wal) = former_wal {
-            self.check_deleted(&wal);
+            self.check_deleted_wal(&wal);
         }
         let differs = |it: &etcd_launch::volume_jobs::Stage| {
             (
@@ -369,7 +371,7 @@ impl World {
             Some(launch) if launch.executor_id == *executor => launch.task_id.clone(),
             _ => TaskId(executor.0.clone()),
         };
-        if !self.answers(&id) {
+        if !self.does_executor_answer(&id) {
             return;
         }
         if let Some(copy) = request.export.as_ref().and_then(|export| export.copy)
@@ -388,12 +390,12 @@ impl World {
         let stage = request
             .stage
             .as_ref()
-            .map(|it| self.next_step(stage, &it.id).0);
+            .map(|it| self.advance_job(stage, &it.id).0);
         let is_staged = stage.as_ref().is_some_and(|it| it.state == JobState::Done);
         let export = request.export.as_ref().map(|it| {
-            let (job, has_ended) = self.next_step(export, &it.id);
+            let (job, has_ended) = self.advance_job(export, &it.id);
             if has_ended {
-                self.receive(&id, it.copy.unwrap(), &it.url);
+                self.receive_upload(&id, it.copy.unwrap(), &it.url);
             }
             job
         });
@@ -405,18 +407,18 @@ impl World {
             }
             released.extend(
                 disk.kept
-                    .extract_if(.., |it| request.covers(&kept_data(it))),
+                    .extract_if(.., |it| request.allows_deleting(&kept_data(it))),
             );
         }
         let volume = self.tasks[&id].placement.reservation_id.clone();
         for wal in &released {
-            self.check_deleted(wal);
+            self.check_deleted_wal(wal);
             self.check_backed_up(&volume, wal, Deleter::Executor);
         }
         self.report_volume(&id);
     }
 
-    fn answers(&self, id: &TaskId) -> bool {
+    fn does_executor_answer(&self, id: &TaskId) -> bool {
         self.tasks.get(id).is_some_and(|task| {
             let is_started = matches!(
                 task.phase,
@@ -430,7 +432,7 @@ impl World {
 
     /// Advances the job with this ID by one step. Returns the job, and whether this step has
     /// completed it.
-    fn next_step(&mut self, job: Option<Job>, id: &str) -> (Job, bool) {
+    fn advance_job(&mut self, job: Option<Job>, id: &str) -> (Job, bool) {
         let before = job.filter(|it| it.id == id).map(|it| it.state);
         let state = match before.clone() {
             None => JobState::Processing,
@@ -455,7 +457,7 @@ impl World {
 
     /// Simulates the scheduler receiving an upload of set-aside data. While faults are injected,
     /// the backup store may refuse the upload.
-    fn receive(&mut self, id: &TaskId, copy: KeptData, secret: &str) {
+    fn receive_upload(&mut self, id: &TaskId, copy: KeptData, secret: &str) {
         let owner = copy.owner;
         let kept = self
             .disk_of(id)
@@ -464,8 +466,11 @@ impl World {
             .filter(|wal| !wal.is_damaged)
             .map(|it| it.log)
             .filter(|_| !self.faulty() || !self.chance.once_in(2));
-        if let Some((saved, log)) =
-            self.restores.protected.get_mut(&owner.cluster_id).zip(log)
+        if let Some((saved, log)) = self
+            .restores
+            .protected_clusters
+            .get_mut(&owner.cluster_id)
+            .zip(log)
         {
             *saved = log.max(*saved);
         }
@@ -489,7 +494,7 @@ impl World {
         // the planner may abandon the attempt.
         let verified_at = self.tick + self.chance.below(25);
         if self.is_volume_upload(secret) {
-            return self.receive_volume(id, owner, log, secret, verified_at);
+            return self.receive_volume_upload(id, owner, log, secret, verified_at);
         }
         let result = log
             .map(|writes| self.store_safety_backup(owner.cluster_id, writes))
@@ -541,7 +546,7 @@ impl World {
         })));
     }
 
-    pub(super) fn remind_of_volumes(&mut self) {
+    pub(super) fn resend_volume_reports(&mut self) {
         if !self.tick.is_multiple_of(REPORT_INTERVAL_TICKS) {
             return;
         }
@@ -549,7 +554,7 @@ impl World {
             let has_data = self
                 .disk_of(&id)
                 .is_some_and(|it| it.staged.is_some() || !it.kept.is_empty());
-            if has_data && self.answers(&id) {
+            if has_data && self.does_executor_answer(&id) {
                 self.report_volume(&id);
             }
         }
@@ -558,7 +563,7 @@ impl World {
     /// Whether all leftovers of restores are cleaned up: no data waits to be saved, and the volumes
     /// of running members have no staged data and no set-aside data, except for at most one spare
     /// copy.
-    pub(super) fn are_volumes_tidy(&self) -> bool {
+    pub(super) fn are_restore_leftovers_gone(&self) -> bool {
         let mut disks = Vec::new();
         for task in self.tasks.values() {
             let agent = &self.agents[task.agent];
@@ -570,7 +575,7 @@ impl World {
         let mut kept = disks.iter().flat_map(|disk| &disk.kept);
         self.stored.unsaved_clusters().next().is_none()
             && disks.iter().all(|disk| disk.staged.is_none())
-            && kept.next().is_none_or(|wal| self.may_be_spare(wal))
+            && kept.next().is_none_or(|wal| self.may_keep_as_spare(wal))
             && kept.next().is_none()
     }
 
@@ -593,7 +598,7 @@ impl World {
         if self.stored.unsaved_clusters().any(is_hopeless) {
             self.note(|| "discard the kept data".into());
             for data in self.stored.unsaved_clusters() {
-                self.restores.protected.remove(&data.cluster_id);
+                self.restores.protected_clusters.remove(&data.cluster_id);
             }
             self.inbox.push(Command::DiscardKeptData.by("alice"));
         }

@@ -7,7 +7,7 @@ use etcd_planner::model::offer::TaskId;
 
 use super::World;
 
-const ENDS_WITHIN_TICKS: u64 = 1_500;
+const ROLLOUT_TIMEOUT_TICKS: u64 = 1_500;
 
 /// A rollout counts as finished once the cluster has looked healthy for this many ticks, which is
 /// longer than any pause between two rollout steps.
@@ -35,7 +35,7 @@ impl World {
             .map(|(id, task)| (task.spec.identity.member_id, [id.clone()].into()))
             .collect();
         let (mut observed, mut quiet_ticks) = (ObservedRollout::default(), 0);
-        for _ in 0..ENDS_WITHIN_TICKS {
+        for _ in 0..ROLLOUT_TIMEOUT_TICKS {
             self.step()?;
             for (id, task) in &self.tasks {
                 let (pod, member_tasks) = (

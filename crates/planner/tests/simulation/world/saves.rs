@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::{ClusterId, SlotName, SupersededIdentity};
 use etcd_planner::Event;
-use etcd_planner::changes::volumes::save::{self, VolumeState};
+use etcd_planner::changes::volumes::save::{self, SaveState};
 use etcd_planner::model::offer::{ReservationId, TaskId};
 use etcd_planner::model::state::{Custody, VolumeBackup};
 use etcd_planner::status::volumes;
@@ -13,7 +13,7 @@ use etcd_planner::status::volumes;
 use super::{World, lost_state};
 use crate::etcd::Wal;
 
-const RETENTION_EVERY: u64 = 9;
+const RETENTION_INTERVAL_TICKS: u64 = 9;
 
 /// While faults are injected, a backup is deleted by mistake with a chance of one in this many per
 /// tick.
@@ -27,7 +27,7 @@ struct Backup {
 }
 
 #[derive(Default)]
-pub(super) struct Saves {
+pub(super) struct RetainedVolumeBackups {
     catalog: BTreeMap<String, Backup>,
     /// The number of safety backups that restores have made so far.
     safety_backups: u64,
@@ -39,7 +39,7 @@ pub(super) struct Saves {
     /// The volumes whose data is too damaged to be backed up.
     unreadable: BTreeSet<ReservationId>,
     /// The outcomes ("saved", "empty", "failed") that `check_saves` has seen in this run.
-    seen: BTreeSet<&'static str>,
+    seen_outcomes: BTreeSet<&'static str>,
 }
 
 /// Whether the volume has a copy of the data that was backed up once, but is shown as unsaved
@@ -74,7 +74,7 @@ impl World {
 
     /// Returns the retained volumes for which the operator is warned that they may have data that
     /// is in no backup.
-    pub(super) fn shown_as_unsaved(&self) -> BTreeSet<ReservationId> {
+    pub(super) fn volumes_reported_unsaved(&self) -> BTreeSet<ReservationId> {
         if self.model.state.left_volumes().is_empty() {
             return BTreeSet::new();
         }
@@ -115,7 +115,7 @@ impl World {
 
     /// Records an upload from a retained volume, whose result the planner gets at the tick
     /// `verified_at`. `writes` is `None` if the upload has failed.
-    pub(super) fn receive_volume(
+    pub(super) fn receive_volume_upload(
         &mut self,
         task: &TaskId,
         member: SupersededIdentity,
@@ -147,7 +147,7 @@ impl World {
     }
 
     /// Simulates a scheduler restart, which loses the uploads that were still being verified.
-    pub(super) fn resume_saves(&mut self) {
+    pub(super) fn drop_unverified_uploads(&mut self) {
         self.saves.uploads.clear();
     }
 
@@ -169,7 +169,7 @@ impl World {
             }
         }
         self.finish_uploads();
-        if self.tick.is_multiple_of(RETENTION_EVERY) {
+        if self.tick.is_multiple_of(RETENTION_INTERVAL_TICKS) {
             let referenced: BTreeSet<&String> =
                 self.model.state.backups_of_copies().collect();
             for (id, _) in self
@@ -217,15 +217,15 @@ impl World {
         }
         for row in volumes::rows(&self.model) {
             let (claim, reported_backups) = match row.state {
-                VolumeState::Saved(backups) => ("saved", backups),
-                VolumeState::Empty => ("empty", Vec::new()),
-                VolumeState::Failed(_) | VolumeState::BackupLost(_) => {
-                    self.saves.seen.insert("failed");
+                SaveState::Saved(backups) => ("saved", backups),
+                SaveState::Empty => ("empty", Vec::new()),
+                SaveState::Failed(_) | SaveState::BackupLost(_) => {
+                    self.saves.seen_outcomes.insert("failed");
                     continue;
                 }
                 _ => continue,
             };
-            self.saves.seen.insert(claim);
+            self.saves.seen_outcomes.insert(claim);
 
             let backups: Vec<&Backup> = reported_backups
                 .iter()
@@ -270,6 +270,6 @@ impl World {
     }
 
     pub(crate) fn save_results(&self) -> impl Iterator<Item = &'static str> {
-        self.saves.seen.iter().copied()
+        self.saves.seen_outcomes.iter().copied()
     }
 }

@@ -15,11 +15,11 @@ use super::{TaskPhase, World};
 
 /// The number of ticks within which an intact cluster must serve. An adoption waits a minute for
 /// evidence of other clusters, and waits again whenever a host returns.
-const SERVES_WITHIN: u64 = 240;
+const SELF_START_TIMEOUT_TICKS: u64 = 240;
 
 /// How many ticks the scheduler runs with an outdated state. This exceeds every delay that a newly
 /// started scheduler observes.
-const OLDER_STATE_RUNS: u64 = 200;
+const OLDER_STATE_DURATION_TICKS: u64 = 200;
 
 /// A copy of the scheduler's state store, which a test puts back later.
 pub(super) struct OlderState {
@@ -36,7 +36,7 @@ impl World {
             return Ok(false);
         };
         let since = *self.lineage.startable_since.get_or_insert(self.tick);
-        if self.tick > since + SERVES_WITHIN {
+        if self.tick > since + SELF_START_TIMEOUT_TICKS {
             return Err(format!(
                 "most volumes of {cluster} are intact since tick {since}, and it does not serve"
             ));
@@ -49,7 +49,7 @@ impl World {
     fn cluster_to_start(&self) -> Option<ClusterId> {
         let id = *self.lineage.clusters.last()?;
         let cluster = &self.etcd.clusters[&id];
-        if cluster.leader.is_some() || self.lineage.is_replacement_ordered {
+        if cluster.leader.is_some() || self.lineage.is_restore_pending {
             return None;
         }
         let members = cluster.members.iter();
@@ -57,7 +57,8 @@ impl World {
             .filter(|(_, member)| !member.is_learner)
             .map(|(id, _)| *id)
             .collect();
-        let reachable = (0..self.agents.len()).filter(|agent| self.is_noticed_up(*agent));
+        let reachable =
+            (0..self.agents.len()).filter(|agent| self.is_known_to_be_up(*agent));
         let intact = reachable
             .flat_map(|agent| wals(&self.agents[agent], false))
             .filter(|wal| wal.identity.cluster_id == id && !wal.is_damaged)
@@ -78,7 +79,7 @@ impl World {
             None => {
                 self.lineage.is_state_lost
                     && self.agents[task.agent].is_dead
-                    && !self.lineage.given_up.contains(&task.agent)
+                    && !self.lineage.abandoned_hosts.contains(&task.agent)
             }
         });
         let mut on_volumes = self.agents.iter().flat_map(|agent| wals(agent, false));
@@ -124,13 +125,13 @@ impl World {
             self.model.target_id = self.stored.target().clone();
             self.model.target = copy.target;
         } else {
-            self.store_target_of_start(current_target.0.clone());
+            self.store_startup_target(current_target.0.clone());
         }
         self.lineage.is_state_outdated = true;
         self.formed.clear();
         self.crash();
 
-        for _ in 0..OLDER_STATE_RUNS {
+        for _ in 0..OLDER_STATE_DURATION_TICKS {
             self.step()?;
             let is_up = |id: &TaskId| {
                 let task = self.tasks.get(id);

@@ -14,14 +14,14 @@ use super::*;
 /// The scheduler is cut off with a chance of one in this many per tick, while the run still allows
 /// that fault.
 pub(super) const SHUT_OUT_ONCE_IN: u64 = 60;
-const BACKUP_EVERY: u64 = 3;
+const BACKUP_INTERVAL_TICKS: u64 = 3;
 /// The user name of the simulated operator who runs only the commands that `status` advises.
 pub(super) const ADVISED_OPERATOR: &str = "bob";
 
 /// The faults that keep the scheduler from reaching serving members, and the scheduled backups that
 /// the operator can restore.
 #[derive(Default)]
-pub(super) struct ShutOut {
+pub(super) struct SchedulerLockout {
     /// Maps each agent on which a firewall blocks the scheduler's connections to etcd to the tick
     /// at which the block ends.
     pub(super) firewalled_until: BTreeMap<usize, u64>,
@@ -31,7 +31,7 @@ pub(super) struct ShutOut {
     /// requests.
     is_auth_enabled: bool,
     /// The position of the last write in the newest scheduled backup of each cluster.
-    pub(super) backups: BTreeMap<ClusterId, LogPosition>,
+    pub(super) scheduled_backups: BTreeMap<ClusterId, LogPosition>,
     /// When the newest scheduled backup of each cluster was taken.
     backed_up_at: BTreeMap<ClusterId, Timestamp>,
     /// Whether the operator sometimes ignores the advice of `status` and restores a backup at once.
@@ -74,7 +74,7 @@ impl World {
     /// Returns the error with which the scheduler's probes of a member on this agent fail, or
     /// `None` if nothing blocks them.
     pub(super) fn injected_probe_error(&self, agent: usize) -> Option<NoAnswer> {
-        if self.hidden.expired.contains(&agent) {
+        if self.hidden.agents_with_expired_certificate.contains(&agent) {
             return Some("invalid peer certificate: Expired".into());
         }
         let blocked_until = self.shut_out.firewalled_until.get(&agent);
@@ -112,16 +112,16 @@ impl World {
     }
 
     /// How many writes the newest scheduled backup of a cluster has.
-    pub(super) fn backed_up(&self, cluster: ClusterId) -> u64 {
+    pub(super) fn scheduled_backup_writes(&self, cluster: ClusterId) -> u64 {
         self.shut_out
-            .backups
+            .scheduled_backups
             .get(&cluster)
             .map_or(0, |end| end.index)
     }
 
     /// Checks that the restore or reseed in progress loses no acknowledged write needlessly: each
     /// write must be in the new cluster, in a backup, or already gone from every disk.
-    pub(super) fn check_replaced(&self) -> Result<(), String> {
+    pub(super) fn check_restore_loses_no_writes(&self) -> Result<(), String> {
         let restore = self.stored.restore().filter(|it| !it.is_saved);
         let Some(RestoreStage::Restoring(from)) = restore.map(|it| &it.stage) else {
             return Ok(());
@@ -145,15 +145,19 @@ impl World {
                 false => Ok(()),
             };
         }
-        // `check_deleted` covers each deletion of a protected cluster's data. In addition, a source
+        // `check_deleted_wal` covers each deletion of a protected cluster's data. In addition, a source
         // that `status` has advised must have the newest data.
-        let is_protected = self.restores.protected.contains_key(&replaced);
+        let is_protected = self.restores.protected_clusters.contains_key(&replaced);
         let is_advised =
             restore.is_some_and(|restore| restore.by.to_string() == ADVISED_OPERATOR);
-        let backup = self.shut_out.backups.get(&replaced).map(|end| end.index);
+        let backup = self
+            .shut_out
+            .scheduled_backups
+            .get(&replaced)
+            .map(|end| end.index);
         let preserved_writes = match from {
             RestoreSource::Backup { .. } if is_protected && !is_advised => return Ok(()),
-            RestoreSource::Backup { .. } => self.best_backup(replaced),
+            RestoreSource::Backup { .. } => self.best_backup_writes(replaced),
             RestoreSource::Reseed(MemberData { identity, .. })
             | RestoreSource::Rollback(MemberData { identity, .. }) => {
                 let is_source = |wal: &&Wal| wal.identity.member_id == identity.member_id;
@@ -196,7 +200,7 @@ impl World {
     pub(super) fn apply_advised_remedies(&mut self) {
         let mut conditions = self.conditions();
         conditions.retain(|condition| {
-            condition.subject == Subject::Service && condition.is_current()
+            condition.subject == Subject::Service && condition.is_work_or_health()
         });
         for action in conditions
             .iter()
@@ -230,19 +234,19 @@ impl World {
     }
 
     /// Takes the scheduled backups.
-    pub(super) fn take_backups(&mut self) {
+    pub(super) fn take_scheduled_backups(&mut self) {
         let Some(id) = self.stored.cluster().reported_id().filter(|_| self.obeys) else {
             return;
         };
-        if self.tick.is_multiple_of(BACKUP_EVERY)
+        if self.tick.is_multiple_of(BACKUP_INTERVAL_TICKS)
             && self.reaches_the_cluster()
             && let Some(cluster) = self.etcd.clusters.get(&id)
             && cluster.leader.is_some()
         {
             self.shut_out
                 .backed_up_at
-                .insert(id, self.liar.calendar(self.now));
-            self.shut_out.backups.insert(
+                .insert(id, self.liar.wall_clock_time(self.now));
+            self.shut_out.scheduled_backups.insert(
                 id,
                 LogPosition {
                     term: cluster.term,
@@ -258,7 +262,10 @@ impl World {
         if self.stored.cluster().is_formed() && self.reaches_the_cluster() {
             return;
         }
-        let (scheduled, safety) = (&self.shut_out.backups, &self.restores.safety_backups);
+        let (scheduled, safety) = (
+            &self.shut_out.scheduled_backups,
+            &self.restores.safety_backups,
+        );
         let clusters: BTreeSet<ClusterId> =
             scheduled.keys().chain(safety.keys()).copied().collect();
         let all = clusters.into_iter().map(|cluster| {
@@ -277,9 +284,9 @@ impl World {
 
     /// Returns the number of writes in the most complete backup of a cluster, whether scheduled or
     /// a safety backup.
-    pub(super) fn best_backup(&self, cluster: ClusterId) -> u64 {
+    pub(super) fn best_backup_writes(&self, cluster: ClusterId) -> u64 {
         let safety = self.restores.safety_backups.get(&cluster);
-        self.backed_up(cluster)
+        self.scheduled_backup_writes(cluster)
             .max(safety.map_or(0, |end| end.index))
     }
 

@@ -11,7 +11,7 @@ use super::{TaskPhase, World};
 impl World {
     /// Randomly sends a command to stop or start the cluster while faults are injected. After that
     /// period, starts a stopped cluster, as `status` advises.
-    pub(super) fn stop_or_start(&mut self) {
+    pub(super) fn stop_or_start_cluster(&mut self) {
         if self.faults.shutdowns == 0 {
             return;
         }
@@ -38,7 +38,10 @@ impl World {
 
     /// Checks that a decision about a stopped cluster launches no task, destroys no volume and
     /// changes no membership.
-    pub(super) fn check_stopped(&self, decision: &Decision) -> Result<(), String> {
+    pub(super) fn check_stopped_cluster(
+        &self,
+        decision: &Decision,
+    ) -> Result<(), String> {
         if !decision.state.is_stopped() {
             return Ok(());
         }
@@ -70,7 +73,7 @@ impl World {
 
     /// Stops and starts the cluster, then restores the scheduler's state from the time of the stop.
     /// Checks that this outdated state makes the scheduler kill no running member.
-    pub(crate) fn put_back_stopped_state(&mut self) -> Result<(), String> {
+    pub(crate) fn run_with_outdated_stopped_state(&mut self) -> Result<(), String> {
         self.only_obeys = true;
         self.roll_out()?;
         self.send_command(Command::StopCluster { force: false }, "alice")

@@ -14,20 +14,20 @@ use super::{Task, TaskPhase, World};
 
 /// The number of ticks within which a working source of observations has reported a member's state
 /// to the scheduler.
-const REPORTED_WITHIN: u64 = 15;
+const REPORT_TIMEOUT_TICKS: u64 = 15;
 
 /// Tracks since which tick each task's member has been both healthy and observable. The tracking
 /// starts over when the scheduler restarts.
 #[derive(Default)]
-pub(super) struct SoundMembers {
+pub(super) struct HealthyMembers {
     epoch: u64,
-    since: BTreeMap<TaskId, u64>,
+    healthy_since: BTreeMap<TaskId, u64>,
     checked_at: u64,
 }
 
 impl World {
-    pub(super) fn check_sound_members(&mut self) -> Result<(), String> {
-        let mut previous_since = std::mem::take(&mut self.sound.since);
+    pub(super) fn check_healthy_members_not_blamed(&mut self) -> Result<(), String> {
+        let mut previous_since = std::mem::take(&mut self.sound.healthy_since);
         if self.sound.epoch != self.epoch || self.sound.checked_at + 1 != self.tick {
             previous_since.clear();
         }
@@ -40,17 +40,17 @@ impl World {
             else {
                 continue;
             };
-            if !slot.membership().has_vote() || !self.is_sound_and_seen(task) {
+            if !slot.membership().has_vote() || !self.is_healthy_and_observable(task) {
                 continue;
             }
             let since = previous_since.get(id).copied().unwrap_or(self.tick);
-            self.sound.since.insert(id.clone(), since);
+            self.sound.healthy_since.insert(id.clone(), since);
             // Computing the conditions is expensive, so skip members that both Mesos and the
             // scheduler consider running. Other checks cover them.
             let state = self.model.seen(pod).task.as_ref().map(|task| task.state);
             let is_reached = state == Some(TaskState::Running)
                 && member_status::of(&self.model, pod).is_serving();
-            if self.tick >= since + REPORTED_WITHIN && !is_reached {
+            if self.tick >= since + REPORT_TIMEOUT_TICKS && !is_reached {
                 suspected_pods.push(pod);
             }
         }
@@ -78,7 +78,7 @@ impl World {
         }
     }
 
-    fn is_sound_and_seen(&self, task: &Task) -> bool {
+    fn is_healthy_and_observable(&self, task: &Task) -> bool {
         let identity = &task.spec.identity;
         let Some(cluster) = self
             .current_cluster()

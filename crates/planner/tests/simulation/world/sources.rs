@@ -9,8 +9,8 @@ use etcd_planner::model::evidence::ClientCheckError;
 use super::World;
 use super::inbox::Input;
 
-const HEARTBEAT_EVERY: u64 = 15;
-pub(super) const CLIENT_CHECK_EVERY: u64 = 5;
+const HEARTBEAT_INTERVAL_TICKS: u64 = 15;
+pub(super) const CLIENT_CHECK_INTERVAL_TICKS: u64 = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Source {
@@ -37,7 +37,7 @@ pub(super) struct Sources {
     pub(super) fault: Option<SourceFault>,
     /// For each agent, the first observation since the fault began, which the faulty source keeps
     /// repeating.
-    repeated: BTreeMap<usize, Input>,
+    stale_inputs: BTreeMap<usize, Input>,
 }
 
 impl Sources {
@@ -65,7 +65,7 @@ impl Sources {
         let Some(fault) = self.fault_of(source, agent) else {
             return Some(input);
         };
-        let old = self.repeated.entry(agent).or_insert(input).clone();
+        let old = self.stale_inputs.entry(agent).or_insert(input).clone();
         fault.repeats.then_some(old)
     }
 }
@@ -100,7 +100,7 @@ impl World {
         {
             self.sources = Sources::default();
         }
-        if self.tick.is_multiple_of(HEARTBEAT_EVERY)
+        if self.tick.is_multiple_of(HEARTBEAT_INTERVAL_TICKS)
             && self.connected
             && self.masters_off_until <= self.tick
             && !self.sources.is_silent(Source::Master, 0)

@@ -14,12 +14,12 @@ use etcd_planner::status::facts::ComponentFacts;
 use etcd_planner::status::{SchedulerFacts, StatusReport, status};
 
 use super::World;
-use super::hidden_faults::SEEN_WITHIN_TICKS;
-use super::injected::Injected;
+use super::hidden_faults::DETECTION_TIMEOUT_TICKS;
+use super::injected::InjectedFault;
 use super::sources::Source;
 
-const READS_EVERY: u64 = 10;
-const CHECK_EVERY: u64 = 7;
+const READ_INTERVAL_TICKS: u64 = 10;
+const CHECK_INTERVAL_TICKS: u64 = 7;
 
 /// The number of consecutive checks within which the scheduler must have noticed a lower fault
 /// tolerance, provided that all reports reach it.
@@ -36,9 +36,9 @@ pub(super) struct StatusReader {
     epoch: u64,
     /// The number of consecutive checks in which `status` claimed to tolerate more failures than
     /// the cluster really does.
-    overstated: u32,
+    overstated_checks: u32,
     /// For each injected fault, the number of consecutive checks in which no condition reported it.
-    missed: BTreeMap<Injected, u32>,
+    missed_checks: BTreeMap<InjectedFault, u32>,
     /// The tick until which the operator waits for the last command to take effect.
     pub(super) waits_until: u64,
     /// Whether the operator expects the hosts that are switched off to return.
@@ -67,14 +67,17 @@ impl World {
         }
         let facts = SchedulerFacts {
             components: Some(components),
-            ..SchedulerFacts::after(decision)
+            ..SchedulerFacts::from_decision(decision)
         };
         status(&self.model, &facts)
     }
 
     /// Records the status after one planner pass. In a run with only planned maintenance and no
     /// faults, fails if the status reports a fault.
-    pub(super) fn check_pass(&mut self, facts: &SchedulerFacts) -> Result<(), String> {
+    pub(super) fn check_planner_pass(
+        &mut self,
+        facts: &SchedulerFacts,
+    ) -> Result<(), String> {
         let StatusReport {
             conditions, plans, ..
         } = status(&self.model, facts);
@@ -99,7 +102,7 @@ impl World {
     }
 
     pub(super) fn check_status(&mut self) -> Result<(), String> {
-        if !self.tick.is_multiple_of(CHECK_EVERY) {
+        if !self.tick.is_multiple_of(CHECK_INTERVAL_TICKS) {
             return Ok(());
         }
         let decision = self.decide();
@@ -125,7 +128,7 @@ impl World {
             .sources
             .fault
             .is_none_or(|fault| fault.source != Source::Probe);
-        if Verdict::of(&conditions) == Verdict::Healthy
+        if Verdict::from_conditions(&conditions) == Verdict::Healthy
             && is_informed
             && !self.serves_with_all_voters()
         {
@@ -139,14 +142,14 @@ impl World {
     fn serves_with_all_voters(&self) -> bool {
         let id = self.model.state.cluster().reported_id();
         let cluster = id.and_then(|id| self.etcd.clusters.get(&id));
-        cluster.is_some_and(|cluster| cluster.works(self.tick))
+        cluster.is_some_and(|cluster| cluster.is_fully_available(self.tick))
             && !self.has_expired_certificate()
     }
 
     /// Checks that each lasting injected fault is reported by a condition, and that `status` does
     /// not overstate how many failures the cluster tolerates.
     pub(super) fn check_faults(&mut self) -> Result<(), String> {
-        if !self.tick.is_multiple_of(READS_EVERY) {
+        if !self.tick.is_multiple_of(READ_INTERVAL_TICKS) {
             return Ok(());
         }
         let is_same_scheduler =
@@ -165,7 +168,7 @@ impl World {
             .first()
             .and_then(|id| self.etcd.clusters.get(id));
         let is_overstated = claimed > 0
-            && Verdict::of(&conditions) != Verdict::Down
+            && Verdict::from_conditions(&conditions) != Verdict::Down
             && cluster.is_some_and(|cluster| {
                 !cluster.tolerates(claimed, &self.etcd.blocks, self.tick)
             });
@@ -178,17 +181,18 @@ impl World {
                 .map(|member| member.started_at)
                 .max()
         });
-        let is_settled = started_at.is_none_or(|at| self.tick > at + SEEN_WITHIN_TICKS);
-        self.reader.overstated = if is_overstated && receives_all_reports {
-            self.reader.overstated + u32::from(is_settled)
+        let is_settled =
+            started_at.is_none_or(|at| self.tick > at + DETECTION_TIMEOUT_TICKS);
+        self.reader.overstated_checks = if is_overstated && receives_all_reports {
+            self.reader.overstated_checks + u32::from(is_settled)
         } else {
             0
         };
-        if self.reader.overstated >= MAX_OVERSTATED_CHECKS {
+        if self.reader.overstated_checks >= MAX_OVERSTATED_CHECKS {
             return Err(format!("not true of etcd: tolerates {claimed} failures"));
         }
 
-        let previously_missed = std::mem::take(&mut self.reader.missed);
+        let previously_missed = std::mem::take(&mut self.reader.missed_checks);
         // An outdated state describes other pods than the serving ones, so it cannot be expected to
         // report their faults.
         let receives_all_reports =
@@ -214,7 +218,7 @@ impl World {
                     .collect();
                 return Err(format!("missed fault: {fault:?} is not in {codes:?}"));
             }
-            self.reader.missed.insert(fault, missed_checks);
+            self.reader.missed_checks.insert(fault, missed_checks);
         }
         Ok(())
     }
@@ -224,7 +228,7 @@ impl World {
     pub(super) fn follow_status(&mut self) {
         // The operator reads `status` one tick after the executors have sent their periodic
         // reports.
-        if self.tick % READS_EVERY != 1
+        if self.tick % READ_INTERVAL_TICKS != 1
             || self.tick < self.reader.waits_until
             || self.faulty() && !self.chance.once_in(8)
         {
@@ -235,7 +239,7 @@ impl World {
         self.note(|| {
             format!(
                 "{:?}, next step: {:?}",
-                Verdict::of(&conditions),
+                Verdict::from_conditions(&conditions),
                 next_step.map(ToString::to_string)
             )
         });
@@ -244,7 +248,7 @@ impl World {
         if conditions
             .iter()
             .any(|condition| condition.code == Code::VolumeKept)
-            && Verdict::of(&conditions) == Verdict::Healthy
+            && Verdict::from_conditions(&conditions) == Verdict::Healthy
         {
             self.tell_plan(PlanVerb::Continue, PlanPart::plan(PlanName::Decommission));
         }
@@ -255,9 +259,9 @@ impl World {
         if next_step
             .into_iter()
             .chain(warnings)
-            .any(|condition| self.follow(condition))
+            .any(|condition| self.follow_advice(condition))
         {
-            self.reader.waits_until = self.tick + 2 * READS_EVERY;
+            self.reader.waits_until = self.tick + 2 * READ_INTERVAL_TICKS;
         }
     }
 }

@@ -22,12 +22,12 @@ use super::lineage::wals;
 use crate::etcd::Wal;
 
 /// How long a listing counts as proof that a backup exists, measured from the start of the listing.
-const PROOF_SECONDS: u64 = 60;
+const LISTING_VALIDITY_SECONDS: u64 = 60;
 
 /// The interval, in seconds, at which the scheduler lists a backup store in its sandbox.
-/// `STORE_LISTED_EVERY` applies to a store on the network.
-const SANDBOX_LISTED_EVERY: u64 = 50;
-const STORE_LISTED_EVERY: u64 = 600;
+/// `STORE_LISTING_INTERVAL_SECONDS` applies to a store on the network.
+const SANDBOX_LISTING_INTERVAL_SECONDS: u64 = 50;
+const STORE_LISTING_INTERVAL_SECONDS: u64 = 600;
 
 /// How long the scheduler waits before it retries a failed listing.
 const RETRY_SECONDS: u64 = 4;
@@ -76,9 +76,9 @@ pub(super) struct Store {
     /// Every backup that was ever made of a volume, by backup ID.
     backups: BTreeMap<String, Backup>,
     unlistable_until: u64,
-    running: Option<Listing>,
+    running_listing: Option<Listing>,
     /// The last completed listing since the scheduler started.
-    last: Option<Listing>,
+    last_listing: Option<Listing>,
     /// Maps each volume that has been short of space to the tick at which the shortage ends.
     short_of_space: BTreeMap<ReservationId, u64>,
     /// When the current scheduler was first offered each volume after a member last ran on it.
@@ -90,7 +90,7 @@ pub(super) struct Store {
     /// The number of the restore that stopped `last_replaced`.
     pub(super) last_restore: Option<u32>,
     /// The situations, such as "lost" or "unlistable", that have occurred in this run.
-    seen: BTreeSet<&'static str>,
+    seen_situations: BTreeSet<&'static str>,
 }
 
 impl Store {
@@ -113,14 +113,14 @@ impl Store {
     }
 
     pub(super) fn delete(&mut self, id: &str) {
-        self.end(id, BackupState::Deleted);
+        self.set_backup_state(id, BackupState::Deleted);
     }
 
     pub(super) fn delete_by_mistake(&mut self, id: &str) {
-        self.end(id, BackupState::Missing);
+        self.set_backup_state(id, BackupState::Missing);
     }
 
-    fn end(&mut self, id: &str, state: BackupState) {
+    fn set_backup_state(&mut self, id: &str, state: BackupState) {
         if let Some(backup) = self.backups.get_mut(id) {
             backup.state = state;
         }
@@ -128,7 +128,7 @@ impl Store {
 
     /// Simulates a scheduler restart, which forgets all listings, offers and reports.
     pub(super) fn forget_listings(&mut self) {
-        (self.running, self.last) = (None, None);
+        (self.running_listing, self.last_listing) = (None, None);
         self.offered_at.clear();
         self.reported_at.clear();
     }
@@ -173,7 +173,10 @@ impl World {
             .values()
             .filter(|backup| backup.state == BackupState::Stored);
         let newest = stored.map(|backup| backup.stored_at).max();
-        let has_failed = self.store.last.is_some_and(|listing| listing.has_failed);
+        let has_failed = self
+            .store
+            .last_listing
+            .is_some_and(|listing| listing.has_failed);
         let warning = has_failed.then(|| BackupWarning {
             kind: BackupWarningKind::Trouble,
             text: "The backup store cannot be listed".to_owned(),
@@ -197,15 +200,18 @@ impl World {
         if self.model.state.backups_of_copies().next().is_none() {
             return;
         }
-        if self.store.running.is_none() && self.is_listing_due() {
+        if self.store.running_listing.is_none() && self.is_listing_due() {
             self.begin_listing();
         }
         let now = self.now;
-        if let Some(ended) = self.store.running.take_if(|listing| listing.ends_at <= now)
+        if let Some(ended) = self
+            .store
+            .running_listing
+            .take_if(|listing| listing.ends_at <= now)
         {
-            self.store.last = Some(ended);
+            self.store.last_listing = Some(ended);
         }
-        match self.store.last {
+        match self.store.last_listing {
             Some(listing) => self.report_listing(listing),
             None => self.report_deletions(),
         }
@@ -270,13 +276,13 @@ impl World {
     }
 
     fn is_listing_due(&self) -> bool {
-        let Some(last) = self.store.last else {
+        let Some(last) = self.store.last_listing else {
             return true;
         };
         let interval = match (last.has_failed, self.faults.is_store_in_sandbox) {
             (true, _) => RETRY_SECONDS,
-            (false, true) => SANDBOX_LISTED_EVERY,
-            (false, false) => STORE_LISTED_EVERY,
+            (false, true) => SANDBOX_LISTING_INTERVAL_SECONDS,
+            (false, false) => STORE_LISTING_INTERVAL_SECONDS,
         };
         let needed_after = self.model.needs_listing_after();
         let is_needed =
@@ -290,7 +296,7 @@ impl World {
         } else {
             0
         };
-        self.store.running = Some(Listing {
+        self.store.running_listing = Some(Listing {
             began_at: self.now,
             ends_at: self.now.plus(std::time::Duration::from_secs(seconds)),
             has_failed: self.tick < self.store.unlistable_until,
@@ -303,14 +309,14 @@ impl World {
             .map(|id| (id.clone(), self.check_backup(id, listing)))
             .collect();
         if listing.has_failed {
-            self.store.seen.insert("unlistable");
+            self.store.seen_situations.insert("unlistable");
             return self.observe(Observation::VolumeBackups(checks));
         }
         if checks
             .values()
             .any(|check| matches!(check, BackupCheck::Lost(_)))
         {
-            self.store.seen.insert("lost");
+            self.store.seen_situations.insert("lost");
         }
         let duration = listing.ends_at.since(listing.began_at);
         #[expect(
@@ -345,7 +351,7 @@ impl World {
 
     /// Whether a healthy cluster may still keep this WAL as a spare copy, because its backup is
     /// only in the scheduler's sandbox and is still pinned.
-    pub(super) fn may_be_spare(&self, wal: &Wal) -> bool {
+    pub(super) fn may_keep_as_spare(&self, wal: &Wal) -> bool {
         let mut backups = self.store.backups.values();
         self.faults.is_store_in_sandbox
             && backups.any(|backup| {
@@ -357,7 +363,7 @@ impl World {
 
     /// Fails the simulation if a WAL that has just been deleted had acknowledged writes that are on
     /// no other volume, and only in backups that the scheduler must not rely on.
-    /// `check_not_last_copy` and `check_deleted` cover writes that have never been in a backup.
+    /// `check_not_last_copy` and `check_deleted_wal` cover writes that have never been in a backup.
     pub(super) fn check_backed_up(
         &mut self,
         volume: &ReservationId,
@@ -365,7 +371,7 @@ impl World {
         deleter: Deleter,
     ) {
         let cluster = wal.identity.cluster_id;
-        if self.faults.store == 0 || self.is_given_up(volume, wal) {
+        if self.faults.store == 0 || self.is_expendable(volume, wal) {
             return;
         }
         if self.lacks_fresh_listing(volume, cluster, deleter) {
@@ -374,7 +380,7 @@ impl World {
             ));
             return;
         }
-        let acknowledged = self.acknowledged_in(wal);
+        let acknowledged = self.acknowledged_writes_in(wal);
         let on_volumes = self.agents.iter().flat_map(|agent| wals(agent, true));
         let of_cluster = on_volumes.filter(|other| other.identity.cluster_id == cluster);
         let writes_elsewhere = of_cluster
@@ -396,14 +402,15 @@ impl World {
             _ if must_keep_spare_copy && backup.is_pinned => false,
             BackupState::Stored => true,
             BackupState::Missing => false,
-            BackupState::Lost(at) => self.store.last.is_some_and(|listing| {
+            BackupState::Lost(at) => self.store.last_listing.is_some_and(|listing| {
                 !listing.has_failed
                     && listing.began_at < at
-                    && self.now.since(listing.began_at).as_secs() < PROOF_SECONDS
+                    && self.now.since(listing.began_at).as_secs()
+                        < LISTING_VALIDITY_SECONDS
             }),
         };
         if backups.iter().any(is_reliable) {
-            self.store.seen.insert("deleted");
+            self.store.seen_situations.insert("deleted");
         } else {
             self.broken = Some(format!(
                 "{volume} had the last copy of {acknowledged} acknowledged writes of {cluster}, beside backups that are lost or in a sandbox"
@@ -437,13 +444,14 @@ impl World {
             Deleter::Executor => self.store.reported_at.get(&(volume.clone(), cluster)),
             Deleter::Agent => self.store.offered_at.get(volume),
         };
-        let (Some(listing), Some(deletable_since)) = (self.store.last, deletable_since)
+        let (Some(listing), Some(deletable_since)) =
+            (self.store.last_listing, deletable_since)
         else {
             return true;
         };
         listing.has_failed
             || listing.began_at <= stored_at.max(*deletable_since)
-            || self.now.since(listing.began_at).as_secs() >= PROOF_SECONDS
+            || self.now.since(listing.began_at).as_secs() >= LISTING_VALIDITY_SECONDS
     }
 
     /// Whether the spare copy on a volume may be deleted to free space: the volume is short of
@@ -451,7 +459,7 @@ impl World {
     fn is_space_needed(&self, volume: &ReservationId) -> bool {
         // The scheduler learns that a shortage has ended only from the executor's next report, so
         // the last report counts too.
-        let pod = self.stored.slot_with(volume);
+        let pod = self.stored.slot_with_reservation(volume);
         let reported = pod.and_then(|pod| self.model.seen(pod).disk_space_report);
         let is_short = self.store.is_short_of_space(volume, self.tick)
             || reported.is_some_and(|disk| disk.free_bytes <= SHORT_FREE_BYTES);
@@ -468,9 +476,9 @@ impl World {
             .agents
             .iter()
             .flat_map(|agent| wals(agent, true))
-            .any(|wal| self.may_be_spare(wal));
+            .any(|wal| self.may_keep_as_spare(wal));
         self.store
-            .seen
+            .seen_situations
             .iter()
             .copied()
             .chain(has_spare.then_some("spare"))

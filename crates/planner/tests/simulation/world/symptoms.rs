@@ -14,10 +14,10 @@ use super::sources::Source;
 use crate::etcd::Cluster;
 
 /// The number of ticks within which the verdict of `status` must reflect a symptom.
-const REPORTED_WITHIN: u64 = 20;
+const VERDICT_TIMEOUT_TICKS: u64 = 20;
 
 /// The number of ticks within which `status` must advise a next step for a symptom.
-const ADVISED_WITHIN: u64 = 45;
+const ADVICE_TIMEOUT_TICKS: u64 = 45;
 
 /// Tracks since which tick each client-visible symptom has lasted. The tracking starts over when
 /// the scheduler restarts.
@@ -37,7 +37,7 @@ pub(super) struct Symptoms {
     /// Whether the probes are repeating a stale answer.
     are_probes_stale: bool,
     /// Members that are being defragmented.
-    busy: BTreeSet<MemberId>,
+    defragmenting: BTreeSet<MemberId>,
 }
 
 impl World {
@@ -50,7 +50,7 @@ impl World {
     /// Whether the scheduler can observe an outage at all, because a voter answers its probes or an
     /// executor reports to it. Executors do not see etcd's alarms, so they count only if the
     /// cluster has no leader.
-    fn is_anything_heard(&self, cluster: &Cluster) -> bool {
+    fn is_outage_observable(&self, cluster: &Cluster) -> bool {
         let voters = self
             .model
             .state
@@ -92,8 +92,8 @@ impl World {
             .sources
             .fault
             .is_some_and(|fault| fault.repeats && fault.source == Source::Probe);
-        let is_outage = !cluster.takes_writes()
-            && self.is_anything_heard(cluster)
+        let is_outage = !cluster.accepts_writes()
+            && self.is_outage_observable(cluster)
             && !are_probes_stale;
         if previous.are_probes_stale && !are_probes_stale {
             // Restart the timers, because the scheduler counts from the first fresh probe answer.
@@ -107,7 +107,7 @@ impl World {
             .collect();
         // Restart the timer of a member that begins to defragment, since that can happen in the
         // very tick in which the member would serve again.
-        for id in busy.difference(&previous.busy) {
+        for id in busy.difference(&previous.defragmenting) {
             previous.unavailable_since.remove(id);
         }
         let (mut unavailable, mut silent) = (BTreeMap::new(), BTreeMap::new());
@@ -152,12 +152,13 @@ impl World {
         self.symptoms.outage_since = is_outage.then(|| outage_since.unwrap_or(tick));
         self.symptoms.unavailable_since = unavailable;
         self.symptoms.silent_source_since = silent;
-        (self.symptoms.are_probes_stale, self.symptoms.busy) = (are_probes_stale, busy);
+        (self.symptoms.are_probes_stale, self.symptoms.defragmenting) =
+            (are_probes_stale, busy);
     }
 
     pub(super) fn check_symptoms(&self, conditions: &[Condition]) -> Result<(), String> {
         let has_lasted = |since: u64, ticks| self.tick - since >= ticks;
-        let verdict = Verdict::of(conditions);
+        let verdict = Verdict::from_conditions(conditions);
         let is_verdict_benign = verdict <= Verdict::Changing;
         let has_next_step = most_urgent(conditions).is_some();
         let missed_fault_error = |what: String| {
@@ -169,7 +170,7 @@ impl World {
         };
         let symptoms = &self.symptoms;
         if let Some(since) = symptoms.outage_since
-            && has_lasted(since, REPORTED_WITHIN)
+            && has_lasted(since, VERDICT_TIMEOUT_TICKS)
             && verdict != Verdict::Down
         {
             return missed_fault_error(format!(
@@ -177,19 +178,22 @@ impl World {
             ));
         }
         for (since, pod, has_served) in symptoms.unavailable_since.values() {
-            if *has_served && has_lasted(*since, REPORTED_WITHIN) && is_verdict_benign {
+            if *has_served
+                && has_lasted(*since, VERDICT_TIMEOUT_TICKS)
+                && is_verdict_benign
+            {
                 return missed_fault_error(format!(
                     "{pod} has not served since tick {since}"
                 ));
             }
-            if has_lasted(*since, ADVISED_WITHIN) && !has_next_step {
+            if has_lasted(*since, ADVICE_TIMEOUT_TICKS) && !has_next_step {
                 return missed_fault_error(format!(
                     "{pod} has no next step, and has not served since tick {since}"
                 ));
             }
         }
         match symptoms.silent_source_since.values().min() {
-            Some(since) if has_lasted(*since, ADVISED_WITHIN) && !has_next_step => {
+            Some(since) if has_lasted(*since, ADVICE_TIMEOUT_TICKS) && !has_next_step => {
                 missed_fault_error(format!("{:?} has no next step", self.sources.fault))
             }
             _ => Ok(()),

@@ -19,10 +19,10 @@ pub(crate) use super::update_table::Case;
 use super::update_table::STAGE_STRIDE;
 use super::{TaskPhase, World};
 
-const ENDS_WITHIN: u64 = 1_500;
+const UPDATE_TIMEOUT_TICKS: u64 = 1_500;
 
 /// The number of ticks within which `status` must report that an update fits on no agent.
-const STUCK_AFTER: u64 = 300;
+const MISFIT_REPORT_TIMEOUT_TICKS: u64 = 300;
 
 /// A rollout counts as finished once the cluster has looked healthy for this many ticks, which is
 /// longer than any pause between two rollout steps.
@@ -89,7 +89,7 @@ impl World {
             return result.map_err(|error| format!("{}: {error}", case.name()));
         };
         for stage in (first_stage..).step_by(STAGE_STRIDE) {
-            self.submit(target.clone());
+            self.submit_target(target.clone());
             let has_ended = self.run_to_stage(stage)?;
             self.compare_update(previous.clone(), has_ended)
                 .map_err(|error| {
@@ -104,9 +104,9 @@ impl World {
 
     /// Sets a new target in one of two ways, chosen at random: by starting a new scheduler, as
     /// DC/OS does, or by a command to the running scheduler.
-    fn submit(&mut self, target: Target) {
+    fn submit_target(&mut self, target: Target) {
         if self.chance.once_in(2) {
-            return self.start_with(target);
+            return self.restart_with_target(target);
         }
         let id = TargetId(format!("t{}-{}", self.tick, self.model.target_id.0));
         let target = Box::new(target);
@@ -126,10 +126,10 @@ impl World {
     /// Runs the simulation until the persisted progress of the member slots has changed `stage`
     /// times. Returns whether the update has finished by then.
     fn run_to_stage(&mut self, stage: usize) -> Result<bool, String> {
-        let (mut reached, mut last) = (0, self.stage());
-        for _ in 0..ENDS_WITHIN {
+        let (mut reached, mut last) = (0, self.progress_fingerprint());
+        for _ in 0..UPDATE_TIMEOUT_TICKS {
             self.step()?;
-            let current = self.stage();
+            let current = self.progress_fingerprint();
             reached += usize::from(current != last);
             last = current;
             if self.is_converged() || reached >= stage {
@@ -141,7 +141,7 @@ impl World {
 
     /// Returns a text that describes the persisted progress of all member slots. It has no
     /// timestamps, so it changes only when the update advances.
-    fn stage(&self) -> String {
+    fn progress_fingerprint(&self) -> String {
         let mut text = String::new();
         for (name, slot) in self.stored.slots().iter() {
             let placement = slot.placement();
@@ -150,7 +150,7 @@ impl World {
                 discriminant(slot.replacement()),
                 discriminant(slot.membership()),
                 slot.generation(),
-                slot.updating().is_some(),
+                slot.update_attempt().is_some(),
                 placement.map(|placement| discriminant(&placement.stage)),
                 placement.and_then(|placement| {
                     Some(discriminant(&placement.resize.as_ref()?.stage))
@@ -187,9 +187,12 @@ impl World {
         let preview = self.preview_of(&target);
         self.note(|| format!("preview: {preview:?}"));
         let has_misfit = !preview.misfits.is_empty();
-        self.submit(target);
-        let observed =
-            self.record_history(if has_misfit { STUCK_AFTER } else { ENDS_WITHIN })?;
+        self.submit_target(target);
+        let observed = self.observe_update(if has_misfit {
+            MISFIT_REPORT_TIMEOUT_TICKS
+        } else {
+            UPDATE_TIMEOUT_TICKS
+        })?;
         let mut result = self.compare_misfits(&preview, &observed);
         if observed.has_ended {
             result = result
@@ -217,12 +220,12 @@ impl World {
         self.serving_voters() > voters / 2
     }
 
-    fn record_history(&mut self, ticks: u64) -> Result<ObservedUpdate, String> {
+    fn observe_update(&mut self, ticks: u64) -> Result<ObservedUpdate, String> {
         let mut observed = ObservedUpdate {
             voters_before: self.voters_by_pod(),
             ..ObservedUpdate::default()
         };
-        let snapshot = self.stored.snapshot().cloned();
+        let snapshot = self.stored.pre_upgrade_snapshot().cloned();
         let mut known_tasks: BTreeSet<TaskId> = self.tasks.keys().cloned().collect();
         let mut launched: BTreeSet<MemberId> =
             observed.voters_before.values().copied().collect();
@@ -265,7 +268,8 @@ impl World {
             }
         }
         observed.voters_after = self.voters_by_pod();
-        observed.has_taken_backup = self.stored.snapshot() != snapshot.as_ref();
+        observed.has_taken_backup =
+            self.stored.pre_upgrade_snapshot() != snapshot.as_ref();
         Ok(observed)
     }
 

@@ -35,15 +35,15 @@ const MEMORY: Edit = Edit::Resize(RESOURCES[4].0, RESOURCES[4].1, 1);
 const CANARY: Edit = Edit::Set("service.update_strategy", |target| {
     target.update_strategy = DeployStrategy::SerialCanary;
 });
-const NO_HOST: Edit = Edit::Set("a constraint for no host", |target| {
+const NO_HOST_CONSTRAINT: Edit = Edit::Set("a constraint for no host", |target| {
     target.placement = "hostname:LIKE:nosuchhost.*".parse().unwrap();
 });
-const TWO_HOSTS: Edit = Edit::Set("a constraint for two hosts", |target| {
+const TWO_HOSTS_CONSTRAINT: Edit = Edit::Set("a constraint for two hosts", |target| {
     target.placement = "hostname:LIKE:10.0.0.[01]".parse().unwrap();
 });
 
 /// The updates that are cancelled midway: one for each way in which an update can change members.
-const CANCELLED: [&[Edit]; 10] = [
+const CANCELLED_UPDATES: [&[Edit]; 10] = [
     &[RESTART],
     &[MEMORY],
     &[PEER_PORT],
@@ -57,7 +57,7 @@ const CANCELLED: [&[Edit]; 10] = [
 ];
 
 /// Returns a valid edit for every option that changes members.
-fn options() -> Vec<Edit> {
+fn option_edits() -> Vec<Edit> {
     // Skip the last row of `OPTIONS_WITH_TRIAL`, which already changes two options.
     let settings = OPTIONS_WITH_TRIAL[..OPTIONS_WITH_TRIAL.len() - 1]
         .iter()
@@ -71,8 +71,8 @@ fn options() -> Vec<Edit> {
     settings.chain(resources).chain(counts).collect()
 }
 
-fn pairs() -> Vec<Vec<Edit>> {
-    let options = options();
+fn edit_pairs() -> Vec<Vec<Edit>> {
+    let options = option_edits();
     let mut pairs = Vec::new();
     for (row, first) in options.iter().enumerate() {
         pairs.extend(
@@ -86,7 +86,7 @@ fn pairs() -> Vec<Vec<Edit>> {
 
 /// Returns the updates other than pairs: each option alone, changes that fit on no agent, and a few
 /// combinations that must run with every cluster size.
-fn singles() -> Vec<Vec<Edit>> {
+fn other_updates() -> Vec<Vec<Edit>> {
     // The `node.disk_type` rows ignore the step count, so they cannot be made too large.
     let too_large = RESOURCES
         .iter()
@@ -94,10 +94,10 @@ fn singles() -> Vec<Vec<Edit>> {
     let mut rows: Vec<Vec<Edit>> = too_large
         .map(|(name, resize)| vec![Edit::Resize(name, *resize, TOO_MANY_STEPS)])
         .collect();
-    rows.extend(options().into_iter().map(|option| vec![option]));
+    rows.extend(option_edits().into_iter().map(|option| vec![option]));
     rows.extend([
-        vec![NO_HOST],
-        vec![TWO_HOSTS, Edit::Grow],
+        vec![NO_HOST_CONSTRAINT],
+        vec![TWO_HOSTS_CONSTRAINT, Edit::Grow],
         vec![Edit::Grow, TLS],
         vec![Edit::Grow, PATCH_RELEASE],
         vec![Edit::Shrink, TLS],
@@ -117,7 +117,7 @@ pub(crate) struct Case {
 }
 
 impl Case {
-    pub(crate) fn of(seed: u64) -> Self {
+    pub(crate) fn from_seed(seed: u64) -> Self {
         let seed = usize::try_from(seed).unwrap();
         let (seed_block, seed) = (seed / 1000, seed % 1000);
         // 37 is coprime to the number of slots, so even a few seeds are spread over the whole
@@ -126,19 +126,22 @@ impl Case {
         let (edits, size_index, cancel_at) = match seed % 4 {
             0 | 1 => {
                 let (pairs, slot) =
-                    (pairs(), spread(seed / 4 * 2 + seed % 4, PAIR_SEEDS));
+                    (edit_pairs(), spread(seed / 4 * 2 + seed % 4, PAIR_SEEDS));
                 assert!(pairs.len() <= PAIR_SEEDS);
                 (pairs[slot % pairs.len()].clone(), slot, None)
             }
             2 => {
-                let (rows, slot) = (singles(), spread(seed / 4, OTHER_SEEDS));
+                let (rows, slot) = (other_updates(), spread(seed / 4, OTHER_SEEDS));
                 (rows[slot % rows.len()].clone(), slot / rows.len(), None)
             }
             _ => {
                 let slot = spread(seed / 4, OTHER_SEEDS);
-                let (row, rest) = (slot % CANCELLED.len(), slot / CANCELLED.len());
+                let (row, rest) = (
+                    slot % CANCELLED_UPDATES.len(),
+                    slot / CANCELLED_UPDATES.len(),
+                );
                 (
-                    CANCELLED[row].to_vec(),
+                    CANCELLED_UPDATES[row].to_vec(),
                     rest / STAGE_STRIDE,
                     Some(rest % STAGE_STRIDE),
                 )

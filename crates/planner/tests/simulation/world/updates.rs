@@ -16,7 +16,7 @@ use super::{Task, TaskPhase, World};
 
 /// The time limit in ticks for a failing update. It allows for three failed launches and a
 /// rollback, even if each start is slow.
-const ENDS_WITHIN: u64 = 900;
+const FAILURE_TIMEOUT_TICKS: u64 = 900;
 
 pub(super) type Change = fn(&mut Target);
 
@@ -137,7 +137,7 @@ fn set_etcd(target: &mut Target, version: EtcdVersion) {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Value {
+pub(super) enum ValueKind {
     #[default]
     Good,
     RefusedByTrial,
@@ -148,26 +148,29 @@ pub(super) enum Value {
 /// How the simulated agents and executors react to the new options of the update under test.
 #[derive(Default)]
 pub(super) struct Updates {
-    pub(super) value: Value,
+    pub(super) value: ValueKind,
     target: Option<Target>,
-    /// The pods on which a `Value::FailsAtLaunch` works nonetheless, so that the update fails
+    /// The pods on which a `ValueKind::FailsAtLaunch` works nonetheless, so that the update fails
     /// partway through.
-    spared: Vec<SlotName>,
+    unaffected_pods: Vec<SlotName>,
     /// The pods whose executors have answered a trial of the new options.
-    pub(super) tried: BTreeSet<SlotName>,
+    pub(super) trialed_pods: BTreeSet<SlotName>,
     /// The tasks that must not be stopped before a trial of the new options has passed on their
     /// pod.
-    guarded: Vec<(SlotName, TaskId)>,
+    tasks_awaiting_trial: Vec<(SlotName, TaskId)>,
 }
 
 impl Updates {
-    pub(super) fn fails(&self, task: &Task) -> bool {
-        let Some(target) = self.target.as_ref().filter(|_| self.value != Value::Good)
+    pub(super) fn fails_launch_of(&self, task: &Task) -> bool {
+        let Some(target) = self
+            .target
+            .as_ref()
+            .filter(|_| self.value != ValueKind::Good)
         else {
             return false;
         };
         let (spec, placement) = (&task.spec, &task.placement);
-        !self.spared.contains(&spec.pod)
+        !self.unaffected_pods.contains(&spec.pod)
             && (&spec.tuning, spec.stop_grace_ms)
                 == (&target.tuning, target.stop_grace_ms)
             && Some(task.version) == target.program.version
@@ -184,13 +187,13 @@ impl Updates {
 /// Changes the option that the seed selects. Returns its name, the kind of value, and whether the
 /// change gets a trial. Any 8 consecutive seeds combine each kind of option with each kind of value
 /// that applies to it.
-fn change_option(seed: u64, target: &mut Target) -> (&'static str, Value, bool) {
+fn change_option(seed: u64, target: &mut Target) -> (&'static str, ValueKind, bool) {
     let (row, kind) = (usize::try_from(seed / 8).unwrap(), seed % 8);
     let value = match kind {
-        0 | 3 | 5 => Value::Good,
-        2 => Value::RefusedByTrial,
-        7 => Value::FitsNowhere,
-        _ => Value::FailsAtLaunch,
+        0 | 3 | 5 => ValueKind::Good,
+        2 => ValueKind::RefusedByTrial,
+        7 => ValueKind::FitsNowhere,
+        _ => ValueKind::FailsAtLaunch,
     };
     let (option, change) = match kind {
         0..=2 => OPTIONS_WITH_TRIAL[row % OPTIONS_WITH_TRIAL.len()],
@@ -199,7 +202,7 @@ fn change_option(seed: u64, target: &mut Target) -> (&'static str, Value, bool) 
             let (option, resize) = RESOURCES[row % RESOURCES.len()];
             resize(
                 target,
-                if value == Value::FitsNowhere {
+                if value == ValueKind::FitsNowhere {
                     TOO_MANY_STEPS
                 } else {
                     1
@@ -214,9 +217,9 @@ fn change_option(seed: u64, target: &mut Target) -> (&'static str, Value, bool) 
 
 impl World {
     /// Sets a new target as DC/OS does, by starting a new scheduler with it.
-    pub(super) fn start_with(&mut self, target: Target) {
+    pub(super) fn restart_with_target(&mut self, target: Target) {
         let id = TargetId(format!("t{}-{}", self.tick, self.model.target_id.0));
-        self.store_target_of_start(id.clone());
+        self.store_startup_target(id.clone());
         (self.model.target_id, self.model.target) = (id, target);
         self.restart_scheduler();
     }
@@ -224,13 +227,13 @@ impl World {
     /// Checks that no member is stopped or replaced before the trial of the new options has passed
     /// on its executor.
     pub(super) fn check_trials(&self) -> Result<(), String> {
-        for (pod, id) in &self.updates.guarded {
+        for (pod, id) in &self.updates.tasks_awaiting_trial {
             let runs = self
                 .tasks
                 .get(id)
                 .is_some_and(|task| matches!(task.phase, TaskPhase::Up { .. }));
-            let has_passed = self.updates.tried.contains(pod)
-                && self.updates.value != Value::RefusedByTrial;
+            let has_passed = self.updates.trialed_pods.contains(pod)
+                && self.updates.value != ValueKind::RefusedByTrial;
             let is_replaced = self.stored.slots()[*pod].is_to_be_replaced();
             if (!runs || is_replaced) && !has_passed {
                 return Err(format!("{pod} is changed, and no trial has passed there"));
@@ -252,11 +255,11 @@ impl World {
 
         let mut preview = self.model.clone();
         preview.target = target.clone();
-        let changes = rollout::predict(&preview).members;
+        let changes = rollout::preview_offline(&preview).members;
         let mut order = restart_order(&self.model);
         order.retain(|pod| changes.iter().any(|change| change.pod == *pod));
 
-        let spared = if value == Value::FailsAtLaunch {
+        let spared = if value == ValueKind::FailsAtLaunch {
             self.pick(order.len() as u64)
         } else {
             0
@@ -269,13 +272,13 @@ impl World {
         self.updates = Updates {
             value,
             target: Some(target.clone()),
-            spared: order[..spared].to_vec(),
-            tried: BTreeSet::new(),
-            guarded: guarded.collect(),
+            unaffected_pods: order[..spared].to_vec(),
+            trialed_pods: BTreeSet::new(),
+            tasks_awaiting_trial: guarded.collect(),
         };
-        self.start_with(target);
+        self.restart_with_target(target);
         let result = match value {
-            Value::Good => self.check_order(&order),
+            ValueKind::Good => self.check_order(&order),
             _ => self.check_failure(option, &order[spared..], previous),
         };
         result.map_err(|error| format!("{option} is {value:?}: {error}"))
@@ -311,7 +314,7 @@ impl World {
         let untouched = tasks_of_others(self);
         let target = self.model.target.clone();
         let minor = |target: &Target| target.program.version.map(|version| version.minor);
-        let has_launched = self.updates.value == Value::FailsAtLaunch;
+        let has_launched = self.updates.value == ValueKind::FailsAtLaunch;
         // A minor upgrade that fails at the last member may be irreversible: etcd can raise the
         // cluster version as soon as the last old member stops.
         let is_irreversible =
@@ -319,7 +322,7 @@ impl World {
         let may_halt = is_irreversible || (has_launched && !target.update_rollback);
         let required_voters = usize::from(target.members) - usize::from(may_halt);
 
-        self.run_until(ENDS_WITHIN, |world| {
+        self.run_until(FAILURE_TIMEOUT_TICKS, |world| {
             world.advises_cancel(option) && world.serving_voters() >= required_voters
         })?;
         for _ in 0..15 {
@@ -336,18 +339,18 @@ impl World {
             }
         }
 
-        self.updates.guarded.clear();
+        self.updates.tasks_awaiting_trial.clear();
         let mut next = previous;
         if is_irreversible {
             next = target.clone();
             next.tuning.snapshot_count += 1;
         }
-        self.start_with(next);
+        self.restart_with_target(next);
         // Reverting a switch to TLS needs an approval, so in that case the operator may do more
         // than `status` advises.
         self.only_obeys = target.tls == TlsStage::Off;
         self.roll_out()?;
-        self.run_until(ENDS_WITHIN, World::is_reported_healthy)
+        self.run_until(FAILURE_TIMEOUT_TICKS, World::is_reported_healthy)
     }
 
     /// Whether the most urgent condition in `status` is the failed update of `option`, with `update

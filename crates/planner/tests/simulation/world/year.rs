@@ -12,7 +12,7 @@ const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 const RECOVERY_TIMEOUT_TICKS: u64 = 240;
 
 impl World {
-    pub(crate) fn live_a_year(&mut self) -> Result<(), String> {
+    pub(crate) fn simulate_year(&mut self) -> Result<(), String> {
         (self.obeys, self.only_obeys) = (true, true);
         self.model.target.placement = "@zone:MAX_PER:2".parse().unwrap();
         self.wait_until_healthy("the installation")?;
@@ -25,7 +25,7 @@ impl World {
                 2 | 8 => self.power_off_all(|_| true),
                 3 => self.lose_a_zone()?,
                 4 | 9 => self.set_target(self.model.target.members, 100 + month),
-                6 | 11 => self.start_with_another_file(month),
+                6 | 11 => self.restart_with_new_options_file(month),
                 _ => {}
             }
             self.wait_until_healthy(&format!("the event of month {month}"))?;
@@ -65,10 +65,10 @@ impl World {
         Ok(())
     }
 
-    fn start_with_another_file(&mut self, month: u64) {
+    fn restart_with_new_options_file(&mut self, month: u64) {
         self.model.target.needs.mem = Megabytes(1024 + month);
         self.model.target_id = TargetId(format!("file-{month}"));
-        self.store_target_of_start(self.model.target_id.clone());
+        self.store_startup_target(self.model.target_id.clone());
         self.crash();
     }
 
@@ -79,7 +79,7 @@ impl World {
             let members = usize::from(world.model.target.members);
             world.tasks.values().filter(|it| is_up(it)).count() == members
                 && world.is_converged()
-                && slots.all(|slot| slot.updating().is_none())
+                && slots.all(|slot| slot.update_attempt().is_none())
         })
     }
 

@@ -10,16 +10,16 @@ use super::*;
 use crate::samples;
 use crate::state::clock;
 
-const LARGE: u64 = 1 << 30;
-const FORMAT_1: &str = r#"{"format": 1, "value": [{"request": "snapshot", "pod": 1, "url": "URL", "started_ms": 5, "at_ms": TIME}]}"#;
+const LARGE_REQUEST_BYTES: u64 = 1 << 30;
+const FORMAT_1_ENTRY: &str = r#"{"format": 1, "value": [{"request": "snapshot", "pod": 1, "url": "URL", "started_ms": 5, "at_ms": TIME}]}"#;
 
 /// The test fixture: a state store, and a fake `/metrics` endpoint of a member.
 struct Fixture {
     store: Arc<Store>,
     published: watch::Sender<Arc<Published>>,
     url: String,
-    starts: Arc<AtomicU64>,
-    delays_next_page: Arc<AtomicBool>,
+    start_time_seconds: Arc<AtomicU64>,
+    stalls_next_response: Arc<AtomicBool>,
     _directory: TempDir,
 }
 
@@ -34,11 +34,11 @@ impl Fixture {
                 &samples::healthy_model(),
             ))),
             url: format!("http://{}", listener.local_addr().unwrap()),
-            starts: Arc::clone(&starts),
-            delays_next_page: Arc::default(),
+            start_time_seconds: Arc::clone(&starts),
+            stalls_next_response: Arc::default(),
             _directory: directory,
         };
-        let delays = Arc::clone(&fixture.delays_next_page);
+        let delays = Arc::clone(&fixture.stalls_next_response);
         let metrics_handler = move || async move {
             if delays.swap(false, Ordering::Relaxed) {
                 std::future::pending::<()>().await;
@@ -51,7 +51,7 @@ impl Fixture {
         fixture
     }
 
-    fn scheduler(&self) -> Breaker {
+    fn open_breaker(&self) -> Breaker {
         Breaker::open(
             &self.store,
             self.published.subscribe(),
@@ -62,10 +62,10 @@ impl Fixture {
     }
 
     fn restart_member(&self) {
-        self.starts.fetch_add(1, Ordering::Relaxed);
+        self.start_time_seconds.fetch_add(1, Ordering::Relaxed);
     }
 
-    async fn snapshot(
+    async fn request_snapshot(
         &self,
         breaker: &Breaker,
         pod: u16,
@@ -75,7 +75,7 @@ impl Fixture {
                 Request::Snapshot,
                 SlotName::of(pod),
                 &self.url,
-                LARGE,
+                LARGE_REQUEST_BYTES,
                 Initiator::Scheduler,
             )
             .await
@@ -85,17 +85,25 @@ impl Fixture {
 #[tokio::test]
 async fn a_fatal_request_is_not_repeated_by_this_scheduler_or_the_next() {
     let fixture = Fixture::new().await;
-    let first = fixture.scheduler();
-    let permit = fixture.snapshot(&first, 1).await.unwrap();
-    let next = fixture.scheduler();
+    let first = fixture.open_breaker();
+    let permit = fixture.request_snapshot(&first, 1).await.unwrap();
+    let next = fixture.open_breaker();
     fixture.restart_member();
     drop(permit);
     for breaker in [first, next] {
         assert_eq!(
-            fixture.snapshot(&breaker, 2).await.err().unwrap().pod,
+            fixture
+                .request_snapshot(&breaker, 2)
+                .await
+                .err()
+                .unwrap()
+                .pod,
             SlotName::of(1)
         );
-        for (request, bytes) in [(Request::Hash, LARGE), (Request::Snapshot, 1 << 20)] {
+        for (request, bytes) in [
+            (Request::Hash, LARGE_REQUEST_BYTES),
+            (Request::Snapshot, 1 << 20),
+        ] {
             assert!(
                 breaker
                     .admit(
@@ -110,24 +118,24 @@ async fn a_fatal_request_is_not_repeated_by_this_scheduler_or_the_next() {
             );
         }
         breaker.reset();
-        assert!(fixture.snapshot(&breaker, 2).await.is_ok());
+        assert!(fixture.request_snapshot(&breaker, 2).await.is_ok());
     }
 }
 
 #[tokio::test]
 async fn a_cancelled_request_a_later_restart_and_a_planned_stop_suspend_nothing() {
     let fixture = Fixture::new().await;
-    let breaker = fixture.scheduler();
-    drop(fixture.snapshot(&breaker, 1).await.unwrap());
+    let breaker = fixture.open_breaker();
+    drop(fixture.request_snapshot(&breaker, 1).await.unwrap());
     fixture
-        .snapshot(&breaker, 1)
+        .request_snapshot(&breaker, 1)
         .await
         .unwrap()
         .succeeded()
         .await;
     fixture.restart_member();
-    let breaker = fixture.scheduler();
-    let permit = fixture.snapshot(&breaker, 1).await.unwrap();
+    let breaker = fixture.open_breaker();
+    let permit = fixture.request_snapshot(&breaker, 1).await.unwrap();
     fixture.published.send_modify(|published| {
         let slot = Arc::make_mut(published)
             .state
@@ -138,14 +146,14 @@ async fn a_cancelled_request_a_later_restart_and_a_planned_stop_suspend_nothing(
     });
     fixture.restart_member();
     drop(permit);
-    assert!(fixture.snapshot(&breaker, 2).await.is_ok());
+    assert!(fixture.request_snapshot(&breaker, 2).await.is_ok());
 }
 
 #[tokio::test]
 async fn a_planned_stop_just_after_a_failed_request_suspends_nothing() {
     let fixture = Fixture::new().await;
-    let breaker = fixture.scheduler();
-    drop(fixture.snapshot(&breaker, 1).await.unwrap());
+    let breaker = fixture.open_breaker();
+    drop(fixture.request_snapshot(&breaker, 1).await.unwrap());
     fixture.published.send_modify(|published| {
         let slot = Arc::make_mut(published)
             .state
@@ -155,27 +163,27 @@ async fn a_planned_stop_just_after_a_failed_request_suspends_nothing() {
         slot.edit_launch().as_mut().unwrap().stop_asked = Some(StopCause::AbandonedBirth);
     });
     fixture.restart_member();
-    assert!(fixture.snapshot(&breaker, 2).await.is_ok());
+    assert!(fixture.request_snapshot(&breaker, 2).await.is_ok());
 }
 
 #[tokio::test]
 async fn a_request_to_a_slow_member_is_tracked() {
     let fixture = Fixture::new().await;
-    let breaker = fixture.scheduler();
-    fixture.delays_next_page.store(true, Ordering::Relaxed);
-    drop(fixture.snapshot(&breaker, 1).await.unwrap());
+    let breaker = fixture.open_breaker();
+    fixture.stalls_next_response.store(true, Ordering::Relaxed);
+    drop(fixture.request_snapshot(&breaker, 1).await.unwrap());
     fixture
-        .snapshot(&breaker, 1)
+        .request_snapshot(&breaker, 1)
         .await
         .unwrap()
         .succeeded()
         .await;
 
-    fixture.delays_next_page.store(true, Ordering::Relaxed);
-    let permit = fixture.snapshot(&breaker, 1).await.unwrap();
+    fixture.stalls_next_response.store(true, Ordering::Relaxed);
+    let permit = fixture.request_snapshot(&breaker, 1).await.unwrap();
     fixture.restart_member();
     drop(permit);
-    assert!(fixture.snapshot(&breaker, 2).await.is_err());
+    assert!(fixture.request_snapshot(&breaker, 2).await.is_err());
 }
 
 #[tokio::test]
@@ -185,12 +193,15 @@ async fn a_suspension_of_format_1_lasts_an_hour() {
         let at_ms = clock::now().0 - minutes * 60_000;
         fixture.store.put_sample(
             KEY,
-            &FORMAT_1
+            &FORMAT_1_ENTRY
                 .replace("URL", &fixture.url)
                 .replace("TIME", &at_ms.to_string()),
         );
         assert_eq!(
-            fixture.snapshot(&fixture.scheduler(), 2).await.is_err(),
+            fixture
+                .request_snapshot(&fixture.open_breaker(), 2)
+                .await
+                .is_err(),
             is_suspended
         );
     }
@@ -199,8 +210,8 @@ async fn a_suspension_of_format_1_lasts_an_hour() {
 #[tokio::test]
 async fn an_operators_repair_gets_one_attempt_on_one_member() {
     let fixture = Fixture::new().await;
-    let breaker = fixture.scheduler();
-    drop(fixture.snapshot(&breaker, 1).await.unwrap());
+    let breaker = fixture.open_breaker();
+    drop(fixture.request_snapshot(&breaker, 1).await.unwrap());
     fixture.restart_member();
     let repair = async |breaker: &Breaker, operator| {
         breaker
@@ -208,7 +219,7 @@ async fn an_operators_repair_gets_one_attempt_on_one_member() {
                 Request::Snapshot,
                 SlotName::of(2),
                 &fixture.url,
-                LARGE,
+                LARGE_REQUEST_BYTES,
                 operator,
             )
             .await
@@ -224,10 +235,10 @@ async fn an_operators_repair_gets_one_attempt_on_one_member() {
 
     let first = command().await;
     let attempt = repair(&breaker, first).await.unwrap();
-    assert!(fixture.snapshot(&breaker, 0).await.is_err());
+    assert!(fixture.request_snapshot(&breaker, 0).await.is_err());
     drop(attempt);
     fixture.restart_member();
-    for breaker in [&breaker, &fixture.scheduler()] {
+    for breaker in [&breaker, &fixture.open_breaker()] {
         assert_eq!(
             repair(breaker, first).await.err().unwrap().pod,
             SlotName::of(2)
@@ -242,15 +253,15 @@ async fn an_operators_repair_gets_one_attempt_on_one_member() {
 #[tokio::test]
 async fn a_dry_run_that_has_cost_a_member_is_not_repeated() {
     let fixture = Fixture::new().await;
-    let breaker = fixture.scheduler();
-    drop(fixture.snapshot(&breaker, 1).await.unwrap());
+    let breaker = fixture.open_breaker();
+    drop(fixture.request_snapshot(&breaker, 1).await.unwrap());
     for is_admitted in [true, false] {
         fixture.restart_member();
         let dry_run = breaker.admit(
             Request::Snapshot,
             SlotName::of(2),
             &fixture.url,
-            LARGE,
+            LARGE_REQUEST_BYTES,
             Initiator::DryRun,
         );
         assert_eq!(dry_run.await.is_ok(), is_admitted);

@@ -14,7 +14,7 @@ use etcd_launch::verification::Content;
 use self::Access::{Change, Commit, Read};
 use self::Cost::{Constant, Grows, GrowsInPlan};
 use super::Connection;
-use super::versions::{self, Safety, always};
+use super::versions::{self, SafetyCheck, always};
 use crate::adapters::members::breaker::Request::{self, CatchUp, Hash, Snapshot};
 use crate::adapters::members::breaker::RequestPermit;
 
@@ -45,14 +45,14 @@ pub(super) enum Cost {
 /// The properties of a request that decide whether it may be sent. It is one row of the `requests!`
 /// table.
 #[derive(Clone, Copy)]
-pub(super) struct Rule {
+pub(super) struct RequestRule {
     pub(super) access: Access,
-    pub(super) safety: Safety,
+    pub(super) safety: SafetyCheck,
     pub(super) cost: Cost,
 }
 
-const fn rule(access: Access, safety: Safety, cost: Cost) -> Rule {
-    Rule {
+const fn rule(access: Access, safety: SafetyCheck, cost: Cost) -> RequestRule {
+    RequestRule {
         access,
         safety,
         cost,
@@ -77,7 +77,7 @@ requests! {
     Read,   always,                    Constant    => serves() -> ();
     Read,   always,                    Constant    => members() -> Vec<Member>;
     Read,   always,                    Constant    => members_as_this_one_knows() -> Vec<Member>;
-    Read,   always,                    Constant    => check_retained(revision: i64) -> ();
+    Read,   always,                    Constant    => check_not_compacted(revision: i64) -> ();
     Read,   always,                    Constant    => granted_ttl(lease: i64) -> Option<i64>;
     Read,   always,                    Constant    => lease_ids() -> BTreeSet<i64>;
     Read,   always,                    Constant    => are_keys_leased(keys: &[(Vec<u8>, i64)]) -> bool;
@@ -104,15 +104,15 @@ requests! {
     Commit, always,                    Constant    => cancel_downgrade() -> ();
     Commit, always,                    Constant    => disarm(member_id: u64, alarm: &str) -> ();
     Commit, always,                    Constant    => grant_lease(seconds: i64) -> i64;
-    Commit, always,                    Constant    => write_unchanged(writes: &[Write]) -> Result<(), KeyRemark>;
+    Commit, always,                    Constant    => write_if_unchanged(writes: &[Write]) -> Result<(), KeyRemark>;
 
     Commit, always,                    GrowsInPlan => compact_and_clear(revision: i64, limit: Duration) -> ();
     Change, versions::for_defragment,  GrowsInPlan => defragment(limit: Duration) -> ();
 }
 
-const SNAPSHOT: Rule = rule(Read, always, Grows(Snapshot));
-const WATCH: Rule = rule(Read, always, Grows(CatchUp));
-pub(super) const V2_PUT: Rule = rule(Commit, always, Constant);
+const SNAPSHOT_RULE: RequestRule = rule(Read, always, Grows(Snapshot));
+const WATCH_RULE: RequestRule = rule(Read, always, Grows(CatchUp));
+pub(super) const V2_PUT_RULE: RequestRule = rule(Commit, always, Constant);
 
 /// Streaming requests. A stream outlives the call that opens it, so the caller must report on the
 /// returned `Permit` when the expensive part has succeeded.
@@ -120,7 +120,7 @@ impl Connection {
     pub(crate) async fn snapshot(
         &self,
     ) -> Result<(SnapshotStream, RequestPermit), EtcdError> {
-        let permit = self.admit(SNAPSHOT, None).await?;
+        let permit = self.admit(SNAPSHOT_RULE, None).await?;
         Ok((self.etcd.snapshot().await?, permit))
     }
 
@@ -132,7 +132,7 @@ impl Connection {
         backlog_bytes: u64,
         max_response_bytes: usize,
     ) -> Result<(Watch, RequestPermit), EtcdError> {
-        let permit = self.admit(WATCH, Some(backlog_bytes)).await?;
+        let permit = self.admit(WATCH_RULE, Some(backlog_bytes)).await?;
         Ok((
             self.etcd.watch_bounded(start_revision, max_response_bytes),
             permit,

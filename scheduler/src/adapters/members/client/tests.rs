@@ -42,7 +42,7 @@ impl Fixture {
         let target_port = watch::Sender::new(etcd.port);
         tokio::spawn(relay(listener, target_port.subscribe()));
 
-        let mut published = with_versions(["3.7.4"; 3]);
+        let mut published = published_with_versions(["3.7.4"; 3]);
         let cluster = published.state.edit_cluster().edit_incarnation();
         cluster.cluster_id = ClusterId(etcd.client.status().await.unwrap().cluster_id);
         let placement = published
@@ -98,7 +98,7 @@ async fn relay(listener: TcpListener, target_port: watch::Receiver<u16>) {
 
 /// Retries a failing request a few times while it fails with `Unreachable`, as it does just after
 /// its connection was closed. Returns the first other error, or else the last error.
-async fn error_of<T: fmt::Debug>(
+async fn error_after_retries<T: fmt::Debug>(
     request: impl AsyncFn() -> Result<T, EtcdError>,
 ) -> EtcdError {
     for _ in 0..5 {
@@ -123,7 +123,9 @@ async fn another_cluster_is_neither_believed_nor_changed() {
 
     fixture.target_port.send_replace(other.port);
     for connection in [&reading, &without_expected_id] {
-        let error = error_of(async || connection.members_as_this_one_knows().await).await;
+        let error =
+            error_after_retries(async || connection.members_as_this_one_knows().await)
+                .await;
         assert!(matches!(error, EtcdError::OtherCluster { .. }), "{error}");
     }
     let found = ClusterId(other.client.status().await.unwrap().cluster_id);
@@ -132,7 +134,7 @@ async fn another_cluster_is_neither_believed_nor_changed() {
         matches!(&observation, Fact::Observation(_, Observation::Probe(POD, Ok(answer))) if answer.cluster_id == found),
         "{observation:?}"
     );
-    let error = error_of(async || writing.grant_lease(60).await).await;
+    let error = error_after_retries(async || writing.grant_lease(60).await).await;
     assert!(matches!(error, EtcdError::Unreachable { .. }), "{error}");
     let new = fixture.connect().await;
     for error in [
@@ -157,7 +159,7 @@ async fn without_the_lock_every_read_works_and_nothing_is_committed() {
     fixture.lock.lose();
     let revision = member.linearizable_read().await.unwrap();
     member.members().await.unwrap();
-    member.check_retained(revision).await.unwrap();
+    member.check_not_compacted(revision).await.unwrap();
     member.granted_ttl(1).await.unwrap();
     member.lease_ids().await.unwrap();
     assert!(
@@ -226,7 +228,7 @@ async fn a_start_does_not_set_the_password_where_that_can_lose_writes() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "the password of a start").unwrap();
     for (version, is_set, seconds) in [("3.4.8", true, 30), ("3.4.7", false, 1)] {
-        let mut published = with_versions([version; 3]);
+        let mut published = published_with_versions([version; 3]);
         published.status.health.healthy.clear();
         *published.state.edit_authentication() = true;
         published.target.root_password = Some(file.path().display().to_string());
@@ -252,7 +254,7 @@ async fn a_start_does_not_set_the_password_where_that_can_lose_writes() {
 
 /// Returns the published state of three members that both run and are configured with these etcd
 /// versions.
-fn with_versions(versions: [&str; 3]) -> Published {
+fn published_with_versions(versions: [&str; 3]) -> Published {
     let mut published = samples::published(&samples::healthy_model());
     published.target.program.version = EtcdVersion::parse(versions[0]);
     for (slot, version) in published.state.edit_slots().values_mut().zip(versions) {
@@ -270,7 +272,7 @@ fn with_versions(versions: [&str; 3]) -> Published {
     published
 }
 
-fn status(version: &str, errors: &[&str]) -> MemberStatus {
+fn member_status(version: &str, errors: &[&str]) -> MemberStatus {
     MemberStatus {
         cluster_id: 1,
         member_id: 2,
@@ -347,10 +349,10 @@ fn a_request_is_safe_only_on_every_version_that_may_apply_it() {
         (["3.7.4"; 3], adopted_and_down, [false, false, true]),
         (["3.7.4"; 3], added_by_hand, [false, false, true]),
     ] {
-        let mut published = with_versions(running);
+        let mut published = published_with_versions(running);
         change(&mut published);
-        let (member, all) = (status(running[0], &[]), Versions::of(&published));
-        let rules: [versions::Safety; 3] = [
+        let (member, all) = (member_status(running[0], &[]), Versions::of(&published));
+        let rules: [versions::SafetyCheck; 3] = [
             versions::for_alarm_list,
             versions::for_auth_status,
             versions::for_password,
@@ -381,7 +383,8 @@ fn the_planner_knows_each_version_that_a_defragmentation_can_corrupt() {
 #[test]
 fn an_old_version_is_defragmented_only_while_it_is_full() {
     let is_safe = |version, errors| {
-        versions::for_defragment(&status(version, errors), &Versions::unknown()).is_ok()
+        versions::for_defragment(&member_status(version, errors), &Versions::unknown())
+            .is_ok()
     };
     assert!(is_safe("3.5.23", &[]));
     assert!(!is_safe("3.5.22", &[]));

@@ -15,15 +15,15 @@ use crate::state::published::Published;
 /// The first version that supports `AuthStatus`. Earlier versions panic on that request's Raft
 /// entry, and again at each start, since the entry stays in their WAL (etcd:
 /// `applierV3backend.Apply`).
-const KNOWS_AUTH_STATUS: EtcdVersion = EtcdVersion::new(3, 4, 31);
+const FIRST_WITH_AUTH_STATUS: EtcdVersion = EtcdVersion::new(3, 4, 31);
 
 /// The first version that commits only the hash of a new password. etcd 3.4 does not know the field
 /// with the hash, and stores an empty password instead (etcd: `EtcdServer.UserChangePassword`).
-const HASHES_PASSWORDS: EtcdVersion = EtcdVersion::new(3, 5, 0);
+const FIRST_WITH_HASHED_PASSWORDS: EtcdVersion = EtcdVersion::new(3, 5, 0);
 
 /// A check of whether a request may be sent to the given member of a cluster with the given etcd
 /// versions.
-pub(super) type Safety = fn(&MemberStatus, &Versions) -> Result<(), UnsafeRequest>;
+pub(super) type SafetyCheck = fn(&MemberStatus, &Versions) -> Result<(), UnsafeRequest>;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum UnsafeRequest {
@@ -82,7 +82,7 @@ impl Versions {
             }
         }
         Versions {
-            is_complete: state.unmanaged().is_empty()
+            is_complete: state.unmanaged_members().is_empty()
                 && !state.cluster().is_identity_unknown()
                 && !all.contains(&None),
             known: all.into_iter().flatten().collect(),
@@ -128,7 +128,7 @@ pub(super) fn for_auth_status(
     versions: &Versions,
 ) -> Result<(), UnsafeRequest> {
     match versions.oldest() {
-        Some(oldest) if oldest < KNOWS_AUTH_STATUS => {
+        Some(oldest) if oldest < FIRST_WITH_AUTH_STATUS => {
             Err(UnsafeRequest::NotUnderstood(oldest))
         }
         _ => for_alarm_list(member, versions),
@@ -169,10 +169,10 @@ pub(super) fn for_password(
     member: &MemberStatus,
     versions: &Versions,
 ) -> Result<(), UnsafeRequest> {
-    let hashes_passwords =
-        EtcdVersion::parse(&member.version).is_some_and(|own| own >= HASHES_PASSWORDS);
+    let hashes_passwords = EtcdVersion::parse(&member.version)
+        .is_some_and(|own| own >= FIRST_WITH_HASHED_PASSWORDS);
     match versions.oldest() {
-        Some(oldest) if hashes_passwords && oldest < HASHES_PASSWORDS => {
+        Some(oldest) if hashes_passwords && oldest < FIRST_WITH_HASHED_PASSWORDS => {
             Err(UnsafeRequest::NotUnderstood(oldest))
         }
         _ => Ok(()),

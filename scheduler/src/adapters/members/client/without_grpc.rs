@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::Connection;
-use super::requests::V2_PUT;
+use super::requests::V2_PUT_RULE;
 use crate::adapters::members::tls::MemberTls;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -75,7 +75,7 @@ impl Connection {
     /// If `error` is an HTTP/2 protocol error, repeats a request over HTTP/1.1 and returns its
     /// error status. A proxy that answers in place of the member sends such a status to gRPC
     /// requests too, but the HTTP/2 client reports only an invalid frame.
-    pub(crate) async fn http_error_behind(
+    pub(crate) async fn underlying_http_status(
         &self,
         error: &EtcdError,
     ) -> Option<reqwest::StatusCode> {
@@ -107,7 +107,7 @@ impl Connection {
         let http =
             http.ok_or_else(|| failed("the scheduler's certificate cannot be used"))?;
         for node in nodes {
-            self.admit(V2_PUT, None).await?;
+            self.admit(V2_PUT_RULE, None).await?;
             let (url, form) =
                 v2_request(self.url(), node).ok_or_else(|| failed("invalid URL"))?;
             let request = http

@@ -25,7 +25,7 @@ use crate::state::facts::{self, Fact};
 
 /// The ID of the temporary framework that the scheduler registers while it searches for an earlier
 /// service.
-const WITNESS: &str = "witness";
+const WITNESS_ID: &str = "witness";
 
 /// A mock Mesos master. `hides` names the kind of object that it omits from its responses, such as
 /// "tasks".
@@ -37,7 +37,7 @@ struct MockMaster {
 
 async fn subscribe() -> Response {
     let framework_id = v1::FrameworkId {
-        value: WITNESS.into(),
+        value: WITNESS_ID.into(),
     };
     let subscribed = MesosEvent {
         r#type: Some(event::Type::Subscribed.into()),
@@ -78,7 +78,7 @@ fn framework(id: &str, name: &str, is_busy: bool) -> get_frameworks::Framework {
     }
 }
 
-async fn answer(State(master): State<MockMaster>, body: Bytes) -> Vec<u8> {
+async fn operator_api(State(master): State<MockMaster>, body: Bytes) -> Vec<u8> {
     use master::call::Type;
     let is_shown = |what| master.has_service && master.hides != what;
     let executor_id = v1::ExecutorId { value: "e".into() };
@@ -88,7 +88,7 @@ async fn answer(State(master): State<MockMaster>, body: Bytes) -> Vec<u8> {
     let mut answer = master::Response::default();
     match master::Call::decode(body).unwrap().r#type() {
         Type::GetFrameworks => {
-            let witness = framework(WITNESS, "etcd.starting", false);
+            let witness = framework(WITNESS_ID, "etcd.starting", false);
             let mut frameworks = vec![witness, framework("before", "etcd", true)];
             frameworks.truncate(1 + usize::from(master.has_service));
             frameworks.retain(|_| master.hides != "frameworks");
@@ -138,7 +138,7 @@ async fn start_scheduler(has_service: bool, hides: &'static str) -> String {
     let masters: Masters = masters.parse().unwrap();
     let router = axum::Router::new()
         .route("/api/v1/scheduler", post(subscribe))
-        .route("/api/v1", post(answer))
+        .route("/api/v1", post(operator_api))
         .route("/roles", get(roles))
         .with_state(MockMaster { has_service, hides });
     tokio::spawn(async move { axum::serve(listener, router).await });
@@ -158,13 +158,13 @@ async fn start_scheduler(has_service: bool, hides: &'static str) -> String {
     };
     let (facts, mut received) = facts::channel();
     let finder = ServiceFinder {
-        witness: Witness::of(SessionConfig::new(masters.clone(), service)),
+        witness: Witness::for_service(SessionConfig::new(masters.clone(), service)),
         master: OperatorClient::new(masters, &Access::default()).unwrap(),
         published,
         facts,
         had_cas: false,
     };
-    let (_lost_state, lost) = watch::channel(LostState::NotRestored);
+    let (_lost_state, lost) = watch::channel(StateRecovery::NotRestored);
     let members = Client::default();
     let outcome = async {
         tokio::select! {

@@ -35,7 +35,7 @@ pub(crate) struct FrameworkView<'m> {
 }
 
 /// Whether `task` is the task of an etcd member and has not terminated.
-pub(crate) fn is_member(task: &v1::Task) -> bool {
+pub(crate) fn is_live_member_task(task: &v1::Task) -> bool {
     let state = v1::TaskState::try_from(task.state);
     let is_alive =
         state.is_ok_and(|it| matches!(statuses::verdict(it), TaskVerdict::Alive(_)));
@@ -60,11 +60,11 @@ impl FrameworkView<'_> {
 
     /// Builds the description of the service for its adoption. `answers` is left empty, since the
     /// members have not been probed yet.
-    pub(crate) fn service(&self, target: &Target) -> FoundService {
+    pub(crate) fn found_service(&self, target: &Target) -> FoundService {
         let framework_id = self.framework.id.clone();
         let framework_id =
             FrameworkId(framework_id.map(|id| id.value).unwrap_or_default());
-        let tasks: Vec<FoundTask> = self.tasks.iter().filter_map(task).collect();
+        let tasks: Vec<FoundTask> = self.tasks.iter().filter_map(found_task).collect();
         let (reserved_as, mut reservations) =
             self.reservations_of_likeliest_framework(&tasks, target);
         for task in self.tasks {
@@ -92,7 +92,7 @@ impl FrameworkView<'_> {
             let used_by = self
                 .tasks
                 .iter()
-                .find(|task| reservation(task) == Some(id.clone()));
+                .find(|task| reservation_id_of(task) == Some(id.clone()));
             if let Some([Some(client), Some(peer), metrics]) = used_by.and_then(ports) {
                 reserved.placement.needs.metrics_port = metrics;
                 reserved.placement.needs.client_port = client;
@@ -104,7 +104,7 @@ impl FrameworkView<'_> {
                 Some(user.unwrap_or_else(|| self.framework.user.clone()));
         }
         FoundService {
-            reserved_as: reserved_as.filter(|it| *it != framework_id),
+            reservation_framework_id: reserved_as.filter(|it| *it != framework_id),
             framework_id,
             framework_user: self.framework.user.clone(),
             reservations,
@@ -159,7 +159,7 @@ pub(crate) fn own_reservations(
     state: &PersistedState,
     target: &Target,
 ) -> Vec<FoundReservation> {
-    let own_framework_id = state.reserved_as().or(state.framework_id());
+    let own_framework_id = state.reservation_framework_id().or(state.framework_id());
     let mut reservations = Vec::new();
     for agent in agents {
         for (framework, mut reservation) in
@@ -182,12 +182,15 @@ pub(crate) fn labelled_tasks(
 ) -> Vec<LabelledTask> {
     let is_own = |listed: &&v1::Task| {
         framework.is_some_and(|own| own.0 == listed.framework_id.value)
-            && is_member(listed)
+            && is_live_member_task(listed)
     };
     let describe = |listed: &v1::Task| {
         let pod = SlotName::of_task_name(&listed.name)?;
-        let mut labelled =
-            LabelledTask::new(&task(listed)?, pod, labelled_cluster(listed)?.cluster_id);
+        let mut labelled = LabelledTask::new(
+            &found_task(listed)?,
+            pod,
+            labelled_cluster(listed)?.cluster_id,
+        );
         labelled.is_reachable = listed.state() != v1::TaskState::TaskUnreachable;
         // A task without any status update has only just been launched.
         if listed.statuses.is_empty() {
@@ -215,15 +218,15 @@ fn first_status_at(task: &v1::Task) -> Timestamp {
     Timestamp((first.unwrap_or_default().max(0.0) * 1000.0) as u64)
 }
 
-fn reservation(task: &v1::Task) -> Option<ReservationId> {
+fn reservation_id_of(task: &v1::Task) -> Option<ReservationId> {
     let mut resources = task.resources.iter();
     resources.find_map(offers::reservation_of)
 }
 
-fn task(task: &v1::Task) -> Option<FoundTask> {
+fn found_task(task: &v1::Task) -> Option<FoundTask> {
     let since = first_status_at(task);
     Some(FoundTask {
-        reservation_id: reservation(task)?,
+        reservation_id: reservation_id_of(task)?,
         task_id: TaskId(task.task_id.value.clone()),
         executor_id: ExecutorId(task.executor_id.as_ref()?.value.clone()),
         agent_id: AgentId(task.agent_id.value.clone()),
@@ -269,7 +272,7 @@ impl AgentDetails {
         AgentDetails {
             agent_id: info.id.clone().map(|id| id.value).unwrap_or_default(),
             hostname: info.hostname.clone(),
-            address: address::of_member(
+            address: address::member_host(
                 address.map_or(&info.hostname, |(ip, _)| ip),
                 &attributes,
             ),

@@ -56,7 +56,7 @@ pub(crate) fn offer(offer: &v1::Offer, claims: &Claims, received: Timestamp) -> 
         id: OfferId(offer.id.value.clone()),
         agent_id: AgentId(offer.agent_id.value.clone()),
         hostname: Hostname(offer.hostname.clone()),
-        address: address::of_member(&address(offer), &attributes),
+        address: address::member_host(&address(offer), &attributes),
         attributes,
         domain: agents::domain(offer.domain.as_ref()),
         role,

@@ -362,7 +362,13 @@ mod tests {
                 directory: "v3".into(),
                 checksums: Default::default(),
             };
-            let prelude = reusable.prepare(&reservation, &mut fetch, &mut etcd, any, now);
+            let prelude = reusable.launch_command_prefix(
+                &reservation,
+                &mut fetch,
+                &mut etcd,
+                any,
+                now,
+            );
             std::process::Command::new("/bin/sh")
                 .args(["-c", &format!("{prelude}{end}")])
                 .current_dir(&sandbox)

@@ -40,7 +40,7 @@ pub(crate) struct IdleReservation {
     pub(crate) framework_id: Option<String>,
     /// Whether the reservation is labelled with this service's name, and Mesos lists its framework
     /// as removed.
-    is_removed: bool,
+    is_framework_removed: bool,
     resources: Vec<v1::Resource>,
 }
 
@@ -57,21 +57,24 @@ pub(crate) fn find(
     (service, state): (&str, &PersistedState),
 ) -> Vec<IdleReservation> {
     let own_framework_id = state.framework_id().map(|id| id.0.as_str());
-    let reserved_as = state.reserved_as().map(|id| id.0.as_str());
+    let reserved_as = state.reservation_framework_id().map(|id| id.0.as_str());
     let may_own = |it: &Framework, found: &IdleReservation| {
         let info = &it.framework_info;
-        info.name == found.service || id(info) == found.framework_id.as_deref()
+        info.name == found.service
+            || framework_id_of(info) == found.framework_id.as_deref()
     };
     // A disconnected framework with this service's name is an earlier framework of this service
     // whose scheduler is gone, so it does not count as another service.
     let is_other_service = |it: &Framework| {
         let info = &it.framework_info;
-        id(info) != own_framework_id && (info.name != service || it.connected)
+        framework_id_of(info) != own_framework_id
+            && (info.name != service || it.connected)
     };
     // A master that hides frameworks from this scheduler also hides the scheduler's own framework.
     // A scheduler without state has no framework yet, but it has already checked that none are
     // hidden.
-    let is_own_framework = |it: &Framework| id(&it.framework_info) == own_framework_id;
+    let is_own_framework =
+        |it: &Framework| framework_id_of(&it.framework_info) == own_framework_id;
     let are_all_visible =
         !state.has_begun() || frameworks.frameworks.iter().any(is_own_framework);
     let is_removed = |found: &IdleReservation| {
@@ -86,10 +89,11 @@ pub(crate) fn find(
             return false;
         }
         let is_listed_as_removed =
-            removed.any(|it| id(&it.framework_info) == framework_id);
+            removed.any(|it| framework_id_of(&it.framework_info) == framework_id);
         is_listed_as_removed
             && !registered.any(|it| {
-                id(&it.framework_info) != own_framework_id && may_own(it, found)
+                framework_id_of(&it.framework_info) != own_framework_id
+                    && may_own(it, found)
             })
     };
     let found = agents.iter().flat_map(idle_reservations);
@@ -102,13 +106,13 @@ pub(crate) fn find(
     });
     found
         .map(|found| IdleReservation {
-            is_removed: is_removed(&found),
+            is_framework_removed: is_removed(&found),
             ..found
         })
         .collect()
 }
 
-fn id(info: &v1::FrameworkInfo) -> Option<&str> {
+fn framework_id_of(info: &v1::FrameworkInfo) -> Option<&str> {
     info.id.as_ref().map(|id| id.value.as_str())
 }
 
@@ -150,7 +154,7 @@ fn reservation_from_labels(
         pod: label(POD)?.parse().ok()?,
         volume: Megabytes(0),
         framework_id: label(FRAMEWORK_ID),
-        is_removed: false,
+        is_framework_removed: false,
         resources: Vec::new(),
     })
 }
@@ -174,19 +178,20 @@ fn to_request_format(resource: &v1::Resource) -> v1::Resource {
 impl IdleReservation {
     /// Marks the reservation as safe to free if it belongs to an earlier service of this name whose
     /// framework Mesos has removed. Returns `None` otherwise.
-    pub(crate) fn if_removed(self) -> Option<FreeableReservation> {
-        self.is_removed.then_some(FreeableReservation(self))
+    pub(crate) fn into_freeable_if_removed(self) -> Option<FreeableReservation> {
+        self.is_framework_removed
+            .then_some(FreeableReservation(self))
     }
 
     /// Marks the reservation as safe to free, because an operator has confirmed that no service
     /// needs it.
-    pub(crate) fn into_named_by_operator(self) -> FreeableReservation {
+    pub(crate) fn into_freeable_by_operator(self) -> FreeableReservation {
         FreeableReservation(self)
     }
 
     /// Whether a service may still need the reservation, as far as Mesos can tell.
     pub(crate) fn is_in_doubt(&self) -> bool {
-        !self.is_removed
+        !self.is_framework_removed
     }
 }
 
@@ -320,7 +325,7 @@ mod tests {
         assert_eq!(split_by_doubt(found)[0], ["left"]);
 
         assert_eq!((left.role.as_str(), left.volume.0), (ROLE, 5120));
-        let left = left.if_removed().unwrap();
+        let left = left.into_freeable_if_removed().unwrap();
         assert_eq!(left.volumes().len(), 1);
         let all = left.without_volumes();
         assert!(all.len() == 2 && all.iter().all(|it| it.disk.is_none()));

@@ -15,7 +15,7 @@ const PINS_KEY: &str = "backup-pins";
 
 /// How long earlier releases kept the backup from before a key loss pinned after the warning about
 /// the loss had ended.
-const AFTER_KEY_LOSS_MS: u64 = 24 * 3600 * 1000;
+const KEY_LOSS_PIN_DURATION_MS: u64 = 24 * 3600 * 1000;
 
 impl Store {
     /// Adds the fields `pins` and `sandboxes` to the entry `backup-state`. The old data is kept,
@@ -32,7 +32,7 @@ impl Store {
             .and_then(|list| Vec::deserialize(list).ok());
         state.insert(
             "sandboxes".to_owned(),
-            sandboxes(archives.unwrap_or_default()),
+            group_by_sandbox(archives.unwrap_or_default()),
         );
         Entry::write(self, KEY, &state)
     }
@@ -45,7 +45,8 @@ fn convert_pins(mut pins: Vec<BackupPin>, now_ms: u64) -> Value {
     for pin in &mut pins {
         pin.etcd_version = None;
         if pin.reason == PinReason::BeforeKeyLoss {
-            pin.ends_at_ms.get_or_insert(now_ms + AFTER_KEY_LOSS_MS);
+            pin.ends_at_ms
+                .get_or_insert(now_ms + KEY_LOSS_PIN_DURATION_MS);
         }
         if pin.reason == PinReason::RetainedVolume {
             volume_backups.push(pin.backup.clone());
@@ -65,7 +66,7 @@ struct SandboxArchive {
 }
 
 /// Groups the archives by sandbox. `archives` is ordered oldest first, and the result newest first.
-fn sandboxes(archives: Vec<SandboxArchive>) -> Value {
+fn group_by_sandbox(archives: Vec<SandboxArchive>) -> Value {
     let store_of = |archive: &SandboxArchive| {
         let directory = Path::new(&archive.archive).ancestors().nth(4);
         (
@@ -102,7 +103,7 @@ mod tests {
             {"host": "a", "directory": "/s1/state/backups", "backups": ["1"], "left_at_ms": 5}
         ]);
         assert_eq!(
-            sandboxes(serde_json::from_value(archives).unwrap()),
+            group_by_sandbox(serde_json::from_value(archives).unwrap()),
             expected
         );
     }

@@ -23,7 +23,7 @@ impl StoredTarget {
             let (section, key) = new.option.split_once('.').unwrap_or_default();
             let stored = self.options[section].get(key);
             new.revision > self.defaults_revision
-                && stored.is_none_or(|value| *value == new.earlier.to_json())
+                && stored.is_none_or(|value| *value == new.previous_default.to_json())
         })
     }
 
@@ -42,7 +42,7 @@ impl StoredTarget {
             let to = (row.value)(next);
             (to == (row.value)(&defaults)).then(|| Change {
                 option: new.option,
-                from: new.earlier.clone(),
+                from: new.previous_default.clone(),
                 to,
                 class: row.change.class,
             })

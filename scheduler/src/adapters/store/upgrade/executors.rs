@@ -23,12 +23,12 @@ type Release = (u64, u64);
 const OLDEST_SUPPORTED: Release = (1, 7);
 const VERSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The limit for decompressing the stored events and samples. No release has stored more than this.
-const PAST_BYTES: u64 = 16 * 1024 * 1024;
+const MAX_HISTORY_BYTES: u64 = 16 * 1024 * 1024;
 
 impl Store {
     /// Returns a message for the operator if outdated executors prevent the upgrade. Returns `None`
     /// if no executor is outdated, or if the state has already been upgraded.
-    pub(crate) async fn executors_prevent_upgrade(
+    pub(crate) async fn outdated_executors_message(
         &self,
         state_dir: &Path,
     ) -> Result<Option<String>, StoreError> {
@@ -64,7 +64,7 @@ impl Store {
             // The previous launch configuration counts too, since a member that fails during an
             // update returns to it.
             let previous = slot
-                .updating()
+                .update_attempt()
                 .into_iter()
                 .filter_map(|it| it.previous_config.as_ref());
             for launch_config in slot.launch_config().into_iter().chain(previous) {
@@ -92,7 +92,9 @@ impl Store {
     /// Returns `None` if the stored events are lost or contain no such event.
     pub(super) fn release_of_last_scheduler(&self) -> Option<Release> {
         let packed = self.stored_history().ok()??;
-        let json = zstd::Decoder::new(&packed[..]).ok()?.take(PAST_BYTES);
+        let json = zstd::Decoder::new(&packed[..])
+            .ok()?
+            .take(MAX_HISTORY_BYTES);
         let history: Value = serde_json::from_reader(BufReader::new(json)).ok()?;
         let mut events = history["events"].as_array()?.iter();
         let start = events.rfind(|event| event["what"]["kind"] == "scheduler_started")?;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::skip_if_damaged;
-use crate::adapters::store::last_change::revertible;
+use crate::adapters::store::last_change::revertible_options;
 use crate::adapters::store::{Entry, Store, StoreError, option_keys};
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -55,12 +55,12 @@ impl Store {
         else {
             return Ok(None);
         };
-        if self.given(current)? != Some(revertible(&change.after)) {
+        if self.explicit_options(current)? != Some(revertible_options(&change.after)) {
             return Ok(None);
         }
-        let mut options = revertible(&change.before);
+        let mut options = revertible_options(&change.before);
         if let Some(at_start) = &change.before_start {
-            options = merged(options, &option_keys::known(at_start));
+            options = merged(options, &option_keys::without_unknown_keys(at_start));
         }
         for id in self.targets()? {
             if self.rollback_options(&id, current)?.as_ref() == Some(&options) {

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::FORMAT_OF_2_0_0;
-use super::state::{self, Entries, SaveResult, Targets};
+use super::state::{self, SaveResult, SeparateEntries, Targets};
 use crate::adapters::store::{Entry, Store, StoreError, StoredState};
 
 #[derive(Deserialize)]
@@ -52,7 +52,7 @@ impl Store {
         let role = self
             .options(&current)?
             .map(|options| options.service.role());
-        let entries = Entries {
+        let entries = SeparateEntries {
             previous_targets: self.convert_previous_targets(&current)?,
             retained_volumes: Entry::<Vec<SaveResult>>::read_or_default(
                 self,

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::adapters::store::{StoredTarget, option_keys};
 
 /// The options that have moved from the section `scheduler` to `etcd`, with their old and new keys.
-const RENAMED: [(&str, &str); 2] = [("etcd_uri", "uri"), ("etcd_sha256", "sha256")];
+const MOVED_OPTIONS: [(&str, &str); 2] = [("etcd_uri", "uri"), ("etcd_sha256", "sha256")];
 
 /// Converts a target that a release before 2.0.0 has stored. A newer target is returned unchanged.
 pub(in crate::adapters::store) fn convert_target(
@@ -20,7 +20,7 @@ pub(in crate::adapters::store) fn convert_target(
         rename_options(given);
     }
     stored.given = match &stored.given {
-        Some(given) => Some(merged(set_at_start(&stored, given), given)),
+        Some(given) => Some(merged(unrecorded_startup_options(&stored, given), given)),
         None => infer_given_options(&stored),
     };
     clear_allow_scale_in(&mut stored);
@@ -28,7 +28,7 @@ pub(in crate::adapters::store) fn convert_target(
 }
 
 fn rename_options(options: &mut Value) {
-    for (old, new) in RENAMED {
+    for (old, new) in MOVED_OPTIONS {
         let scheduler = options.get_mut("scheduler").and_then(Value::as_object_mut);
         let value = scheduler.and_then(|scheduler| scheduler.remove(old));
         let etcd = options.get_mut("etcd").and_then(Value::as_object_mut);
@@ -41,7 +41,7 @@ fn rename_options(options: &mut Value) {
 /// Returns the etcd source and backup options that differ from their defaults but are missing from
 /// `given`. Release 1.0.0 accepted them only at startup, and so did not record them as explicitly
 /// set.
-fn set_at_start(stored: &StoredTarget, given: &Value) -> Value {
+fn unrecorded_startup_options(stored: &StoredTarget, given: &Value) -> Value {
     let (mut missing, defaults) = (json!({}), Options::default());
     for row in option_table().filter(|it| it.is_etcd_source() || it.configures_backups())
     {

@@ -47,7 +47,7 @@ fn entries(store: &Store) -> BTreeMap<String, Value> {
 
 /// Runs the scheduler's startup with the options of the sample's last start, merged with `changes`,
 /// and with a new executor binary.
-fn start(store: &Store, changes: &Value) -> Result<InitialState, StartupError> {
+fn run_startup(store: &Store, changes: &Value) -> Result<InitialState, StartupError> {
     let last = serde_json::from_slice(&release::read("entries/start-options.json"));
     let file = etcd_config::merged(last.unwrap(), changes).to_string();
     let given = GivenOptions::parse(file.as_bytes(), &Origin::Stored).unwrap();
@@ -66,7 +66,7 @@ fn start(store: &Store, changes: &Value) -> Result<InitialState, StartupError> {
 
 /// A state in which every step of the upgrade has something to write.
 fn state_for_all_steps() -> State {
-    let state = State::with("entries/partial-restore.running.json");
+    let state = State::with_entry("entries/partial-restore.running.json");
     let fast_digests = json!([{"digest": "ffab61b68fa3be93", "is_required": false}]);
     let digests =
         json!({"key": "key", "current": {"scheduler.mesos_credential": fast_digests}});
@@ -81,7 +81,7 @@ fn state_for_all_steps() -> State {
 fn the_next_start_finishes_after_a_kill_before_any_write() {
     let state = state_for_all_steps();
     let store = state.open();
-    let expected = start(&store, &json!({})).unwrap().model;
+    let expected = run_startup(&store, &json!({})).unwrap().model;
     let converted = entries(&store);
     assert_eq!(converted["current"]["record"]["format"], 6);
 
@@ -90,7 +90,7 @@ fn the_next_start_finishes_after_a_kill_before_any_write() {
         let state = state_for_all_steps();
         let before = entries(&state.open());
         WRITES_LEFT.set(writes);
-        let first = start(&state.open(), &json!({}));
+        let first = run_startup(&state.open(), &json!({}));
         WRITES_LEFT.set(usize::MAX);
         match first {
             Ok(_) => break,
@@ -109,7 +109,7 @@ fn the_next_start_finishes_after_a_kill_before_any_write() {
                 assert!(!is_core || entry == before[&key], "{key}");
             }
         }
-        let model = start(&store, &json!({})).unwrap().model;
+        let model = run_startup(&store, &json!({})).unwrap().model;
         // The update's operation records its start time, which differs between runs.
         let without_times = |state: &etcd_planner::PersistedState| {
             let mut stored = json!(state);
@@ -140,7 +140,7 @@ fn a_start_with_refused_options_changes_nothing() {
     let state = state_for_all_steps();
     let store = state.open();
     let before = entries(&store);
-    let error = start(&store, &json!({"service": {"name": "other"}}));
+    let error = run_startup(&store, &json!({"service": {"name": "other"}}));
     let error = error.err().unwrap();
     assert!(matches!(error, StartupError::NotUpgraded(_)), "{error}");
     assert!(error.to_string().contains("service.name"), "{error}");
@@ -148,15 +148,15 @@ fn a_start_with_refused_options_changes_nothing() {
 
     // Once the state is converted, refused options do not prevent a start: the scheduler runs with
     // its stored options.
-    start(&store, &json!({})).unwrap();
-    let refused = start(&store, &json!({"service": {"name": "other"}})).unwrap();
+    run_startup(&store, &json!({})).unwrap();
+    let refused = run_startup(&store, &json!({"service": {"name": "other"}})).unwrap();
     assert!(!refused.model.observed.target_errors.is_empty());
 }
 
 #[test]
 fn every_record_of_1_7_0_is_converted_once() {
     for suffix in ["", ".forming", ".replacing", ".saving", ".staging"] {
-        let state = State::with(&format!("entries/current{suffix}.json"));
+        let state = State::with_entry(&format!("entries/current{suffix}.json"));
         let store = state.open();
         let before = store.load().unwrap().unwrap();
         assert!(store.needs_upgrade().unwrap(), "{suffix}");
@@ -198,7 +198,7 @@ fn a_damaged_optional_entry_does_not_prevent_the_upgrade() {
         let state = State::new();
         let store = state.open();
         store.put_sample(key, "{");
-        start(&store, &json!({})).unwrap();
+        run_startup(&store, &json!({})).unwrap();
         assert!(!store.needs_upgrade().unwrap(), "{key}");
     }
 }
@@ -246,7 +246,7 @@ async fn executors_from_before_1_7_0_prevent_the_upgrade() {
     let store = state.open();
     let obstacle = async || {
         store
-            .executors_prevent_upgrade(state.directory())
+            .outdated_executors_message(state.directory())
             .await
             .unwrap()
     };

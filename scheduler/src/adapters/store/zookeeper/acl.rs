@@ -7,7 +7,7 @@ use super::{ZooKeeperPlace, own_nodes, within};
 
 /// Returns the ACL of the node at `path`. Callers give a new node the ACL of its parent, because an
 /// ACL derived from the session could include a retired password.
-pub(super) async fn of(client: &Client, path: &str) -> Result<Vec<Acl>, Error> {
+pub(super) async fn read_acl(client: &Client, path: &str) -> Result<Vec<Acl>, Error> {
     Ok(client.get_acl(path).await?.0)
 }
 

@@ -27,14 +27,14 @@ use super::{
 };
 use crate::adapters::credential_file::{self, CredentialFile, Fingerprint};
 
-const OPTION: &str = "scheduler.zookeeper_credentials";
+const CREDENTIALS_OPTION: &str = "scheduler.zookeeper_credentials";
 
 /// One line of the credentials file: `user:password`.
 pub(super) type CredentialLine = String;
 
 pub(super) struct Credentials {
     file: Arc<CredentialFile<Vec<CredentialLine>>>,
-    seen: Mutex<BTreeSet<CredentialLine>>,
+    seen_lines: Mutex<BTreeSet<CredentialLine>>,
     /// The lines with which each session (by ID) has already authenticated. No line is sent twice,
     /// because the ZooKeeper client remembers every login and repeats all of them when it
     /// reconnects.
@@ -47,22 +47,22 @@ impl Credentials {
         let reload = move || {
             read(&owned).map_err(|error| match &error {
                 StoreError::System { source, .. } => {
-                    format!("{error} ({OPTION}): {source}")
+                    format!("{error} ({CREDENTIALS_OPTION}): {source}")
                 }
                 _ => error.to_string(),
             })
         };
         let lines = read(path)?;
         Ok(Credentials {
-            seen: Mutex::new(lines.iter().cloned().collect()),
+            seen_lines: Mutex::new(lines.iter().cloned().collect()),
             logins: tokio::sync::Mutex::default(),
             file: CredentialFile::new(vec![path.to_owned()], lines, reload),
         })
     }
 
     /// Returns every line that the credentials have had since this scheduler started.
-    pub(super) fn all_seen(&self) -> Vec<CredentialLine> {
-        let mut seen = self.seen.lock();
+    pub(super) fn all_seen_lines(&self) -> Vec<CredentialLine> {
+        let mut seen = self.seen_lines.lock();
         seen.extend(self.file.current().iter().cloned());
         seen.iter().cloned().collect()
     }
@@ -105,7 +105,7 @@ impl ZooKeeperPlace {
         }
         let fetched = lines.clone();
         self.credentials = Some(Arc::new(Credentials {
-            seen: Mutex::new(lines.iter().cloned().collect()),
+            seen_lines: Mutex::new(lines.iter().cloned().collect()),
             logins: tokio::sync::Mutex::default(),
             file: CredentialFile::new(Vec::new(), lines, move || Ok(fetched.clone())),
         }));
@@ -201,7 +201,11 @@ impl ZooKeeper {
         // A standby that is still starting, or is older than 1.3.0, reports no secrets.
         // Ignore it unless the file has several lines.
         standbys.retain(|standby| fingerprints.len() > 1 || !standby.secrets.is_empty());
-        StandbyReport::missing_secret_problem(&standbys, fingerprints.last()?, OPTION)
+        StandbyReport::missing_secret_problem(
+            &standbys,
+            fingerprints.last()?,
+            CREDENTIALS_OPTION,
+        )
     }
 }
 
@@ -267,7 +271,7 @@ async fn other_users(
         &records,
         &format!("{records}/{}", super::super::STATE_KEY),
     ] {
-        for entry in acl::of(client, path).await? {
+        for entry in acl::read_acl(client, path).await? {
             others.extend(match (entry.scheme(), user_of(entry.id())) {
                 ("world", _) => None,
                 ("digest", user) => {
@@ -289,7 +293,8 @@ async fn update_acls(
     lines: &[CredentialLine],
 ) -> Result<bool, Error> {
     authenticate(client, location).await?;
-    let desired_entries: Vec<Acl> = lines.iter().map(|line| full_access(line)).collect();
+    let desired_entries: Vec<Acl> =
+        lines.iter().map(|line| full_access_entry(line)).collect();
     let users = within(own_users(client, location)).await?;
     let is_own_password_entry = |entry: &Acl| {
         entry.scheme() == "digest"
@@ -298,7 +303,7 @@ async fn update_acls(
     };
     let (mut is_settled, mut outdated) = (true, Vec::new());
     for path in acl::own_paths(client, location).await? {
-        let mut entries = match within(acl::of(client, &path)).await {
+        let mut entries = match within(acl::read_acl(client, &path)).await {
             Err(Error::NoNode) => continue,
             entries => entries?,
         };
@@ -349,11 +354,11 @@ async fn update_acls(
         entries.retain(|entry| !is_own_password_entry(entry));
         entries.push(Acl::new(Permission::ALL, AuthId::authed()));
         set_acl(&session, &path, &entries).await?;
-        is_other_digest |= within(acl::of(&session, &path))
+        is_other_digest |= within(acl::read_acl(&session, &path))
             .await
             .is_ok_and(|entries| !entries.contains(&desired_entries[0]));
     }
-    info!("ZooKeeper now refuses the passwords that {OPTION} no longer has");
+    info!("ZooKeeper now refuses the passwords that {CREDENTIALS_OPTION} no longer has");
     Ok(is_other_digest)
 }
 
@@ -366,7 +371,7 @@ async fn set_acl(client: &Client, path: &str, entries: &[Acl]) -> Result<(), Err
 
 /// Returns the ACL entry that gives all permissions to a `user:password` line. The hash is computed
 /// as ZooKeeper's `DigestAuthenticationProvider` does by default.
-fn full_access(line: &str) -> Acl {
+fn full_access_entry(line: &str) -> Acl {
     let user = user_of(line);
     let hash = BASE64.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, line.as_bytes()));
     Acl::new(

@@ -23,11 +23,11 @@ const CONFIRMATIONS_PER_SESSION: u32 = 20;
 
 /// How long a starting scheduler waits for the lock. The previous holder may have exited, and its
 /// session has to expire first.
-const WAIT_FOR_LOCK: Duration = Duration::from_secs(35);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// How long a standby that is not ready waits for a ready standby to appear before it takes over
 /// itself. systemd restarts a scheduler after 5 s.
-const WAIT_FOR_READY_STANDBY: Duration = Duration::from_secs(10);
+const READY_STANDBY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether a standby could take over, according to its own checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub(super) struct HeldLock {
     /// scheduler may have written to the store in between.
     pub(super) was_lost: bool,
     /// The last error in confirming or reacquiring the lock.
-    pub(super) trouble: Option<Trouble>,
+    pub(super) last_error: Option<Trouble>,
     /// The reports of the standbys, or `None` until they have been listed for the first time.
     pub(super) standbys: Option<Vec<StandbyReport>>,
     pub(super) is_world_writable: bool,
@@ -138,7 +138,7 @@ pub(super) async fn keep_lock(location: ZooKeeperPlace, shared: Arc<Lock>) {
             }
             Err(error) => Trouble::of(error),
         };
-        held.lock().trouble = Some(trouble);
+        held.lock().last_error = Some(trouble);
         tokio::time::sleep(interval).await;
     }
 }
@@ -165,9 +165,7 @@ pub(super) async fn acquire_lock(
         within(client.mkdir(path, &options)).await?;
     }
     let lock = match standby {
-        None => {
-            wait_for_lock(&client, location, &queue_path, Some(WAIT_FOR_LOCK)).await?
-        }
+        None => wait_for_lock(&client, location, &queue_path, Some(LOCK_TIMEOUT)).await?,
         Some(mut readiness) => {
             // This future must outlive `leave_queue`, because cancelling a wait for the lock breaks
             // the connection to ZooKeeper 3.4.
@@ -201,7 +199,7 @@ pub(super) async fn acquire_lock(
         lock: Arc::new(lock),
         confirmed_at: started_at,
         was_lost: false,
-        trouble: None,
+        last_error: None,
         standbys: None,
         other_users: BTreeSet::new(),
         is_world_writable,
@@ -216,8 +214,11 @@ async fn wait_for_lock(
     queue_path: &str,
     limit: Option<Duration>,
 ) -> Result<OwnedLockClient, Trouble> {
-    let (holder, prefix) = (holder(), LockPrefix::new_curator(queue_path, "lock-")?);
-    let acl = within(acl::of(client, queue_path)).await?;
+    let (holder, prefix) = (
+        own_holder_name(),
+        LockPrefix::new_curator(queue_path, "lock-")?,
+    );
+    let acl = within(acl::read_acl(client, queue_path)).await?;
     let options = LockOptions::new(Acls::new(&acl));
     let mut lock = std::pin::pin!(client.lock(prefix, holder.as_bytes(), options));
     let (started, mut logged) = (Instant::now(), None);
@@ -264,7 +265,8 @@ async fn wait_as_standby(
                 return Ok(lock);
             }
             let others = within(standbys::list(client, &location.path)).await?;
-            match takes_over(own, &others, since.elapsed() >= WAIT_FOR_READY_STANDBY) {
+            match should_take_over(own, &others, since.elapsed() >= READY_STANDBY_TIMEOUT)
+            {
                 Some(true) => return Ok(lock),
                 Some(false) => break,
                 None => tokio::time::sleep(Duration::from_millis(250)).await,
@@ -281,7 +283,7 @@ async fn wait_as_standby(
 /// Decides whether a standby that has got the lock, but is not known to be ready, keeps it. Returns
 /// `None` if it should wait longer before deciding. An unready scheduler is better than none, so it
 /// keeps the lock in the end if no other standby is ready.
-fn takes_over(
+fn should_take_over(
     readiness: Readiness,
     others: &[StandbyReport],
     has_waited: bool,
@@ -313,7 +315,7 @@ async fn leave_queue(client: &Client, queue_path: &str) -> Result<(), Error> {
 
 /// Returns a description of this scheduler (host and process ID), which other schedulers show when
 /// they find the lock taken.
-pub(crate) fn holder() -> String {
+pub(crate) fn own_holder_name() -> String {
     let host = rustix::system::uname()
         .nodename()
         .to_string_lossy()
@@ -355,12 +357,12 @@ mod tests {
         ] {
             let others = Vec::from_iter(other.cloned());
             assert_eq!(
-                takes_over(own, &others, false),
+                should_take_over(own, &others, false),
                 at_first,
                 "{own:?} {other:?}"
             );
             assert_eq!(
-                takes_over(own, &others, true),
+                should_take_over(own, &others, true),
                 Some(after_the_wait),
                 "{own:?} {other:?}"
             );

@@ -10,11 +10,11 @@ use etcd_planner::status::facts::CredentialProblem;
 use serde::{Deserialize, Serialize};
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 
-use super::election::{Lock, holder, lock_holder_name};
+use super::election::{Lock, lock_holder_name, own_holder_name};
 use super::{StoreError, Trouble, ZooKeeper, ZooKeeperPlace, acl, within};
 use crate::adapters::credential_file::Fingerprint;
 
-pub(super) const NODE: &str = "standbys";
+pub(super) const STANDBYS_NODE: &str = "standbys";
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The report that a standby publishes in its ZooKeeper node. Standbys are upgraded first, so the
@@ -70,16 +70,16 @@ impl ZooKeeper {
         &self,
         mut report: StandbyReport,
     ) -> Result<(), StoreError> {
-        report.status.name = holder();
+        report.status.name = own_holder_name();
         let json = serde_json::to_vec(&report).unwrap_or_default();
         let client = self.client();
         let queue_path = format!("{}/lock", self.place.path);
-        let parent = format!("{}/{NODE}", self.place.path);
+        let parent = format!("{}/{STANDBYS_NODE}", self.place.path);
         let path = format!("{parent}/{}", client.session_id());
         let written = self.ask(async move {
             match client.set_data(&path, &json, None).await {
                 Err(Error::NoNode) => {
-                    let acl = acl::of(&client, &queue_path).await?;
+                    let acl = acl::read_acl(&client, &queue_path).await?;
                     let acls = Acls::new(&acl);
                     client
                         .mkdir(&parent, &CreateMode::Persistent.with_acls(acls))
@@ -101,7 +101,7 @@ impl ZooKeeper {
         let queue_path = format!("{}/lock", self.place.path);
         let first = self.ask(async move { lock_holder_name(&client, &queue_path).await });
         match first {
-            Ok(name) => Ok((name != holder()).then_some(name)),
+            Ok(name) => Ok((name != own_holder_name()).then_some(name)),
             Err(Error::NoNode) => Ok(None),
             Err(error) => Err(Trouble::from(error).at(&self.place)),
         }
@@ -126,9 +126,9 @@ pub(super) async fn list(
     // The queue may still have nodes from an earlier session of the same process, so duplicates and
     // this process itself are removed.
     let mut waiting =
-        BTreeSet::from_iter(children(client, &format!("{root}/lock")).await?);
-    waiting.remove(&holder());
-    let reports = children(client, &format!("{root}/{NODE}")).await?;
+        BTreeSet::from_iter(children_data(client, &format!("{root}/lock")).await?);
+    waiting.remove(&own_holder_name());
+    let reports = children_data(client, &format!("{root}/{STANDBYS_NODE}")).await?;
     let reports: Vec<StandbyReport> = reports
         .iter()
         .filter_map(|json| serde_json::from_str(json).ok())
@@ -148,7 +148,7 @@ pub(super) async fn list(
 }
 
 /// Returns the data of each child of the node `parent`, oldest child first.
-async fn children(client: &Client, parent: &str) -> Result<Vec<String>, Error> {
+async fn children_data(client: &Client, parent: &str) -> Result<Vec<String>, Error> {
     let names = match client.list_children(parent).await {
         Err(Error::NoNode | Error::NoAuth) => Vec::new(),
         names => names?,

@@ -7,13 +7,13 @@ use etcd_launch::SlotName;
 
 use super::*;
 use crate::adapters::members::breaker::{Initiator, Request};
-use crate::adapters::members::memory_bytes;
+use crate::adapters::members::min_memory_limit_bytes;
 use crate::controllers::backups::reports::warnings;
 
-async fn crash_member_under_snapshot(fixture: &mut BackupFixture) {
+async fn crash_member_during_snapshot(fixture: &mut BackupFixture) {
     // The circuit breaker ignores databases that are smaller than 1/64 of a member's memory, so the
     // probes report a larger one.
-    let in_use = memory_bytes(&fixture.published.borrow()) / 48;
+    let in_use = min_memory_limit_bytes(&fixture.published.borrow()) / 48;
     fixture.publish(|published| {
         for probe in published.probes.values_mut() {
             probe.answer.as_mut().unwrap().db_size_in_use_bytes = in_use;
@@ -28,7 +28,7 @@ async fn crash_member_under_snapshot(fixture: &mut BackupFixture) {
         Initiator::Scheduler,
     );
     let permit = admitted.await.unwrap();
-    fixture.etcd.crash().await;
+    fixture.etcd.crash_and_restart().await;
     drop(permit);
 
     let Err(refusal) = fixture.backups.create_before_upgrade("t").await else {
@@ -52,7 +52,7 @@ async fn an_operator_frees_space_after_a_crash() {
     for value in ["1", "2", "3"] {
         etcdctl(&fixture.etcd, &["put", "key", value]);
     }
-    crash_member_under_snapshot(&mut fixture).await;
+    crash_member_during_snapshot(&mut fixture).await;
     assert_ne!(fixture.compact(true).await, Outcome::Done);
     assert_eq!(fixture.compact(false).await, Outcome::Done);
 }
@@ -64,7 +64,7 @@ async fn an_operator_restores_a_prefix_after_a_crash() {
         etcdctl(&fixture.etcd, &["put", "/app/key", "saved"]);
         let backup = fixture.back_up().await.id;
         etcdctl(&fixture.etcd, &["del", "/app/key"]);
-        crash_member_under_snapshot(&mut fixture).await;
+        crash_member_during_snapshot(&mut fixture).await;
 
         let mut order = PrefixOrder {
             backup,
@@ -89,14 +89,14 @@ async fn an_operator_restores_a_prefix_after_a_crash() {
             .await
             .unwrap();
         wait_until("the end of the restore", || {
-            fixture.restore().state != PartialState::Running
+            fixture.prefix_restore().state != PartialState::Running
         })
         .await;
         assert_eq!(
-            fixture.restore().state,
+            fixture.prefix_restore().state,
             PartialState::Complete,
             "{:?}",
-            fixture.restore()
+            fixture.prefix_restore()
         );
         assert!(etcdctl(&fixture.etcd, &["get", "/app/key"]).contains("saved"));
     }

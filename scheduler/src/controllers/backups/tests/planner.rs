@@ -42,7 +42,7 @@ async fn verify(
         backup: "20270101-000000".to_owned(),
         revision: 1,
         database_bytes: 1 << 20,
-        start_within: 10 * MINUTE,
+        start_timeout: 10 * MINUTE,
     };
     let agent = async {
         let Fact::Event(Event::VerificationAsked(requested_task)) =
@@ -252,7 +252,7 @@ fn the_view_tells_a_lost_quorum_from_members_out_of_reach() {
     published.status.health.healthy.clear();
     for (serving, expected) in [
         (Serving::NotServing("it has no leader".to_owned()), false),
-        (Serving::Seen(ServingWitness::Executor), true),
+        (Serving::Observed(ServingWitness::Executor), true),
     ] {
         for voter in published.status.health.serving.values_mut() {
             *voter = serving.clone();

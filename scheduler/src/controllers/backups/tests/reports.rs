@@ -11,7 +11,7 @@ fn reporter(fixture: &BackupFixture) -> BackupReporter {
         breaker: fixture.wiring.members.breaker.clone(),
         events: Arc::clone(&fixture.wiring.events),
         metrics: Arc::clone(&fixture.wiring.metrics),
-        announced: Default::default(),
+        announced_codes: Default::default(),
     }
 }
 
@@ -24,7 +24,7 @@ fn metrics(fixture: &BackupFixture, reporter: &BackupReporter) -> String {
 }
 
 /// Returns the labels and values of all series of the metric `etcd_scheduler_backup_trouble`.
-fn troubles(fixture: &BackupFixture, reporter: &BackupReporter) -> String {
+fn trouble_series(fixture: &BackupFixture, reporter: &BackupReporter) -> String {
     let metrics = metrics(fixture, reporter);
     let troubles = metrics
         .lines()
@@ -50,7 +50,10 @@ async fn a_refused_delete_has_a_metric_and_one_event() {
     fixture.back_up().await;
 
     for _ in 0..2 {
-        assert_eq!(troubles(&fixture, &reporter), "{kind=\"not_deleted\"} 1");
+        assert_eq!(
+            trouble_series(&fixture, &reporter),
+            "{kind=\"not_deleted\"} 1"
+        );
     }
     let warning = fixture.backups.facts().warnings()[0].to_string();
     let events = fixture.wiring.events.after(None, 20).events;
@@ -61,7 +64,7 @@ async fn a_refused_delete_has_a_metric_and_one_event() {
 
     fs::remove_dir(&archive).unwrap();
     fixture.back_up().await;
-    assert_eq!(troubles(&fixture, &reporter), "");
+    assert_eq!(trouble_series(&fixture, &reporter), "");
 }
 
 #[tokio::test]
@@ -72,10 +75,10 @@ async fn a_worse_backup_has_a_metric_until_the_better_one_is_deleted() {
     let good = fixture.back_up().await;
     etcdctl(&fixture.etcd, &["del", "key"]);
     fixture.back_up().await;
-    assert_eq!(troubles(&fixture, &reporter), "{kind=\"worse\"} 1");
+    assert_eq!(trouble_series(&fixture, &reporter), "{kind=\"worse\"} 1");
 
     fixture.backups.delete(&good.id).await.unwrap();
-    assert_eq!(troubles(&fixture, &reporter), "");
+    assert_eq!(trouble_series(&fixture, &reporter), "");
     let events = fixture.wiring.events.after(None, 20).events;
     let deleted = format!("backup {} was deleted", good.id);
     assert!(
@@ -109,9 +112,12 @@ async fn a_backup_from_the_future_is_not_the_newest_in_the_metrics() {
             .await
             .unwrap();
     }
-    fixture.backups.refresh().await.unwrap();
+    fixture.backups.refresh_listing().await.unwrap();
 
-    assert_eq!(troubles(&fixture, &reporter).matches("ahead").count(), 1);
+    assert_eq!(
+        trouble_series(&fixture, &reporter).matches("ahead").count(),
+        1
+    );
     let newest = format!("newest_backup_timestamp_seconds {}", newest_ms / 1000);
     assert!(metrics(&fixture, &reporter).contains(&newest));
 }

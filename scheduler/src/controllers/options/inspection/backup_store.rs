@@ -8,7 +8,7 @@ use etcd_backup::settings::{
 use etcd_backup::store::STORE_RESPONSE_TIMEOUT;
 use etcd_config::Options;
 
-use super::{InspectionAccess, TIMEOUT};
+use super::{CHECK_TIMEOUT, InspectionAccess};
 use crate::adapters::secrets::SecretReader;
 use etcd_backup_service::read_credentials;
 use etcd_backup_service::store_url;
@@ -20,7 +20,7 @@ async fn credentials(
     secrets: &SecretReader,
 ) -> Option<Vec<(String, String)>> {
     let read = read_credentials(secrets, Some(options.backup.credentials.as_deref()?));
-    tokio::time::timeout(TIMEOUT, read).await.ok()?.ok()
+    tokio::time::timeout(CHECK_TIMEOUT, read).await.ok()?.ok()
 }
 
 /// Whether a service that requires client certificates uses the default backup store with
@@ -55,7 +55,7 @@ pub(super) async fn validate_key_is_kept(
             .await
             .is_some_and(|old| has_key(&old))
     {
-        return Err(missing_key("the current credentials have one"));
+        return Err(missing_key_message("the current credentials have one"));
     }
     Ok(())
 }
@@ -94,7 +94,7 @@ pub(super) async fn test_store(
     // The scheduler stores no unencrypted backup next to encrypted ones, so without a key every new
     // backup would fail.
     if omits_key(&settings) && store.has_encrypted_backup().await.map_err(explain)? {
-        return Err(missing_key("the store has encrypted backups"));
+        return Err(missing_key_message("the store has encrypted backups"));
     }
     Ok(())
 }
@@ -103,7 +103,7 @@ fn omits_key(settings: &[(String, String)]) -> bool {
     !has_key(settings) && !allows_unencrypted(settings)
 }
 
-fn missing_key(evidence: &str) -> String {
+fn missing_key_message(evidence: &str) -> String {
     format!(
         "AGE_SECRET_KEY is missing although {evidence}, so backups would stop. Add that key to backup.credentials, or switch \
          the encryption off there with the line {ALLOW_UNENCRYPTED}=true"

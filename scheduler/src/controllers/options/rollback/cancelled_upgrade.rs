@@ -16,7 +16,7 @@ pub(super) enum VersionAfterCancel {
     /// The options from before the upgrade select the etcd version to stay at.
     Previous,
     /// `etcd.version` has to be set to this value to select the etcd version to stay at.
-    Named(String),
+    Explicit(String),
     /// All members already have the etcd version of the last upgrade step, so a cancel cannot stop
     /// the upgrade. Setting `etcd.version` to this value would downgrade them to the previous step.
     NeedsDowngrade(String),
@@ -36,23 +36,23 @@ pub(super) fn is_upgrade_by_version(
         && current.etcd_choice == Some(EtcdChoice::ByOptions);
     is_selected_by_version
         && new.etcd.version != old.etcd.version
-        && current.target.final_programs().version
-            > previous.target.final_programs().version
+        && current.target.final_binaries().version
+            > previous.target.final_binaries().version
 }
 
-pub(super) fn version(
+pub(super) fn version_after_cancel(
     current: &StoredTarget,
     previous: &StoredTarget,
     state: &PersistedState,
 ) -> VersionAfterCancel {
     let (new, old) = (
-        current.target.final_programs(),
-        previous.target.final_programs(),
+        current.target.final_binaries(),
+        previous.target.final_binaries(),
     );
-    let Some(oldest) = state.oldest_etcd() else {
+    let Some(oldest) = state.oldest_etcd_version() else {
         return VersionAfterCancel::Previous;
     };
-    let steps = current.target.intermediate_programs();
+    let steps = current.target.intermediate_binaries();
     if Some(oldest) == new.version {
         let step_before = steps.last().unwrap_or(old).version.unwrap_or(oldest);
         return VersionAfterCancel::NeedsDowngrade(step_before.to_string());
@@ -61,17 +61,17 @@ pub(super) fn version(
         |version: EtcdVersion| version.has_same_minor(oldest) && version != oldest;
     if current
         .target
-        .all_programs()
+        .all_binaries()
         .filter_map(|programs| programs.version)
         .any(is_newer_patch)
     {
         // Names the exact version, because a minor version or an empty `etcd.version` would select
         // the newer patch release again.
-        return VersionAfterCancel::Named(oldest.to_string());
+        return VersionAfterCancel::Explicit(oldest.to_string());
     }
     let is_step = steps.iter().any(|step| step.version == Some(oldest));
     if is_step || previous.etcd_choice == Some(EtcdChoice::V2Release) {
-        return VersionAfterCancel::Named(oldest.minor_version());
+        return VersionAfterCancel::Explicit(oldest.minor_version());
     }
     // The previous options may select a different etcd than they did before: a new package
     // (recognized by its executor) has another default, and an `etcd.version` that was ignored
@@ -81,6 +81,6 @@ pub(super) fn version(
     if Some(oldest) == old.version && chooses_same_again {
         VersionAfterCancel::Previous
     } else {
-        VersionAfterCancel::Named(oldest.to_string())
+        VersionAfterCancel::Explicit(oldest.to_string())
     }
 }

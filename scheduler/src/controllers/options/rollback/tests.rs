@@ -7,11 +7,11 @@ use crate::adapters::marathon::Marathon;
 use crate::controllers::options::proposals;
 use crate::controllers::options::stored::configuration_of;
 use crate::controllers::options::tests::stored_target;
-use crate::options_gate::{self, Binaries, Facts};
+use crate::options_gate::{self, Binaries, ValidationContext};
 use crate::samples;
 
 /// The hexadecimal digit that identifies the etcd of the DC/OS package in these tests.
-const PACKAGE: char = 'a';
+const PACKAGE_ETCD_DIGIT: char = 'a';
 
 fn uri(etcd: char) -> String {
     format!("https://example.org/{etcd}.tar.gz")
@@ -42,12 +42,14 @@ fn target(etcd: char, executor: char, options: &Value) -> StoredTarget {
     stored_target(&options, &given.only(is_service_option), programs)
 }
 
-fn started(is_on_dcos: bool, target: &StoredTarget) -> StartOptions {
+fn start_options(is_on_dcos: bool, target: &StoredTarget) -> StartOptions {
     let marathon = Marathon::new(|name| match name {
         "MARATHON_APP_ID" if is_on_dcos => Some("/etcd".to_owned()),
-        "PACKAGE_ETCD_RELEASES" if is_on_dcos => {
-            Some(format!("3.5.30 {} {}", checksum(PACKAGE), uri(PACKAGE)))
-        }
+        "PACKAGE_ETCD_RELEASES" if is_on_dcos => Some(format!(
+            "3.5.30 {} {}",
+            checksum(PACKAGE_ETCD_DIGIT),
+            uri(PACKAGE_ETCD_DIGIT)
+        )),
         _ => None,
     });
     StartOptions {
@@ -64,8 +66,8 @@ fn rollback_outcome(
     previous: &StoredTarget,
     failed: &StoredTarget,
 ) -> String {
-    let (started, state) = (started(is_on_dcos, failed), samples::formed_state());
-    let rollback = choose(&started, failed, previous, &state);
+    let (started, state) = (start_options(is_on_dcos, failed), samples::formed_state());
+    let rollback = choose_rollback(&started, failed, previous, &state);
     let Rollback::Cancel(file) = &rollback else {
         return rollback.manual().unwrap().remedy().text;
     };
@@ -78,11 +80,11 @@ fn rollback_outcome(
         options_of(previous).map(|(options, _)| options),
     )
     .unwrap();
-    let context = Facts {
+    let context = ValidationContext {
         platform: started.platform(),
         state: &state,
-        largest_database: 0,
-        findings: &Binaries::from(current.programs.clone()).into(),
+        largest_database_bytes: 0,
+        findings: &Binaries::from(current.final_binaries.clone()).into(),
     };
     let permit = options_gate::validate(Some(&current), &proposal, &context).unwrap();
     let mut names: Vec<&str> = permit
@@ -106,7 +108,8 @@ fn on_plain_mesos_cancel_returns_to_the_previous_etcd() {
 #[test]
 fn on_dcos_the_advice_names_the_previous_etcd() {
     let failed = target('b', 'e', &json!({}));
-    let advice = rollback_outcome(true, &target(PACKAGE, 'e', &json!({})), &failed);
+    let advice =
+        rollback_outcome(true, &target(PACKAGE_ETCD_DIGIT, 'e', &json!({})), &failed);
     let cleared = "`update start --set etcd.uri= --set etcd.sha256= --set etcd.version=`";
     assert!(advice.ends_with(cleared), "{advice}");
 
@@ -125,18 +128,22 @@ fn on_dcos_the_advice_names_the_previous_etcd() {
 #[test]
 fn binaries_of_a_package_or_a_start_are_not_left_to_cancel() {
     let schedule = json!({"backup": {"schedule": "86400"}});
-    let upgraded = target(PACKAGE, 'f', &schedule);
+    let upgraded = target(PACKAGE_ETCD_DIGIT, 'f', &schedule);
     let advice = rollback_outcome(true, &target('c', 'e', &json!({})), &upgraded);
     assert!(advice.contains("previous package version"), "{advice}");
-    let advice = rollback_outcome(false, &target(PACKAGE, 'e', &json!({})), &upgraded);
+    let advice = rollback_outcome(
+        false,
+        &target(PACKAGE_ETCD_DIGIT, 'e', &json!({})),
+        &upgraded,
+    );
     assert!(advice.contains("restart the scheduler"), "{advice}");
 }
 
 #[test]
 fn options_of_the_process_are_rolled_back_only_on_dcos() {
-    let previous = target(PACKAGE, 'e', &json!({}));
+    let previous = target(PACKAGE_ETCD_DIGIT, 'e', &json!({}));
     let options = json!({"service": {"user": "nobody"}, "scheduler": {"mem": 1234}});
-    let failed = target(PACKAGE, 'e', &options);
+    let failed = target(PACKAGE_ETCD_DIGIT, 'e', &options);
     assert_eq!(rollback_outcome(false, &previous, &failed), "service.user");
     assert_eq!(
         rollback_outcome(true, &previous, &failed),
@@ -146,14 +153,18 @@ fn options_of_the_process_are_rolled_back_only_on_dcos() {
 
 #[test]
 fn members_that_have_joined_since_stay() {
-    let previous = target(PACKAGE, 'e', &json!({"node": {"count": 1}}));
-    let failed = target(PACKAGE, 'e', &json!({"service": {"user": "nobody"}}));
+    let previous = target(PACKAGE_ETCD_DIGIT, 'e', &json!({"node": {"count": 1}}));
+    let failed = target(
+        PACKAGE_ETCD_DIGIT,
+        'e',
+        &json!({"service": {"user": "nobody"}}),
+    );
     assert_eq!(rollback_outcome(false, &previous, &failed), "service.user");
 }
 
 #[test]
 fn cancel_is_not_advised_if_it_would_change_nothing() {
-    let same = target(PACKAGE, 'e', &json!({}));
+    let same = target(PACKAGE_ETCD_DIGIT, 'e', &json!({}));
     assert!(rollback_outcome(false, &same, &same).contains("`update start`"));
 }
 

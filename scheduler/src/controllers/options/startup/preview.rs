@@ -19,9 +19,9 @@ use crate::options_gate::{InspectionFindings, OptionRefusals};
 pub(crate) struct Preview {
     pub(crate) changes: Vec<Change>,
     /// The binaries of the current target.
-    pub(crate) present: Programs,
+    pub(crate) current_binaries: Programs,
     /// The binaries that the started scheduler would roll out.
-    pub(crate) wanted: Programs,
+    pub(crate) new_binaries: Programs,
     /// The etcd versions that the members would go through. See [`Model::upgrade_path`].
     pub(crate) upgrade_path: Vec<EtcdVersion>,
     /// The members that would be restarted or replaced, in restart order. The flag is true if the
@@ -64,7 +64,7 @@ pub(crate) fn preview(
         in_place_of_new_defaults.retain(|change| !changes.contains(change));
         changes.extend(in_place_of_new_defaults);
     }
-    if proposed.programs == current.programs {
+    if proposed.final_binaries == current.final_binaries {
         // The same binaries only come from another location, which affects the scheduler but no
         // member.
         for change in changes.iter_mut().filter(|change| names_a_binary(change)) {
@@ -80,8 +80,8 @@ pub(crate) fn preview(
     );
     Ok(Ok(Preview {
         changes,
-        present: current.programs.clone(),
-        wanted: proposed.programs.clone(),
+        current_binaries: current.final_binaries.clone(),
+        new_binaries: proposed.final_binaries.clone(),
         upgrade_path: model.upgrade_path(),
         members: affected_members(&model),
     }))
@@ -95,7 +95,7 @@ fn names_a_binary(change: &Change) -> bool {
 /// Returns the members that would be restarted or replaced, in restart order, each with whether its
 /// task is known to be running.
 fn affected_members(model: &Model) -> Vec<(SlotName, bool)> {
-    let members = rollout::predict(model).members;
+    let members = rollout::preview_offline(model).members;
     let mut pods: Vec<SlotName> = members.iter().map(|member| member.pod).collect();
     let order = restart_order(model);
     // Pods that the change adds have no slot yet, so they are sorted last.

@@ -6,7 +6,7 @@ use etcd_planner::PersistedState;
 use etcd_planner::Target;
 use etcd_planner::model::programs::Programs;
 
-use super::{facts, first_proposal, new_model};
+use super::{first_proposal, new_model, validation_context};
 use crate::adapters::store::{Store, StoreError, StoredState, StoredTarget};
 use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::options::stored::options_of;
@@ -19,9 +19,9 @@ use crate::options_gate::{
 pub(super) struct StoredService {
     /// The options of this start, combined with the changes that API requests have made since the
     /// previous start.
-    pub(super) start: StartOptions,
+    pub(super) start_options: StartOptions,
     /// Whether the service options of this start differ from those of the previous start.
-    pub(super) has_other_options: bool,
+    pub(super) has_changed_options: bool,
     /// The state exactly as the state store has it, with its version number.
     pub(super) stored: StoredState,
     /// The stored state, in which the members' binaries have the download URLs and etcd versions
@@ -30,7 +30,7 @@ pub(super) struct StoredService {
     /// The current target. `None` if the state store has lost it and no member was ever launched.
     pub(super) target: Option<StoredTarget>,
     /// The binaries of the current target.
-    pub(super) programs: Programs,
+    pub(super) binaries: Programs,
     /// The configuration of the current target. `None` if the target is lost or its options cannot
     /// be read.
     pub(super) current: Option<Configuration>,
@@ -66,7 +66,7 @@ impl StoredService {
             .or_else(|| unreadable::target_of_members(&state, &start));
         let mut programs = target
             .as_ref()
-            .map_or(served, |stored| stored.target.final_programs())
+            .map_or(served, |stored| stored.target.final_binaries())
             .clone();
         programs.adopt(served);
         let current = target
@@ -82,12 +82,12 @@ impl StoredService {
             before_update = rollback::options_before_update(store, &model)?;
         }
         Ok(Some(StoredService {
-            start,
-            has_other_options,
+            start_options: start,
+            has_changed_options: has_other_options,
             stored,
             state,
             target,
-            programs,
+            binaries: programs,
             current,
             before_update,
         }))
@@ -97,11 +97,11 @@ impl StoredService {
     /// knows for its binaries.
     pub(super) fn with_known_sources(&self, stored: &Target) -> Target {
         let target = Target {
-            program: self.programs.clone(),
+            program: self.binaries.clone(),
             later_programs: Vec::new(),
             ..stored.clone()
         };
-        target.through(&stored.intermediate_programs())
+        target.with_intermediate_steps(&stored.intermediate_binaries())
     }
 
     /// Returns the current target if its options cannot be read, and `None` otherwise.
@@ -114,10 +114,10 @@ impl StoredService {
     }
 
     pub(super) fn proposal(&self) -> Proposal {
-        let start = &self.start;
+        let start = &self.start_options;
         match &self.current {
             None => first_proposal(start),
-            Some(_) if self.has_other_options => Proposal {
+            Some(_) if self.has_changed_options => Proposal {
                 before_update: self.before_update.clone(),
                 ..Proposal::new(
                     ProposalKind::Start,
@@ -140,7 +140,7 @@ impl StoredService {
         options_gate::validate(
             self.current.as_ref(),
             &self.proposal(),
-            &facts(&self.start, &self.state, findings),
+            &validation_context(&self.start_options, &self.state, findings),
         )
     }
 }
@@ -169,8 +169,8 @@ fn with_new_defaults(
     Some(Configuration {
         options: options.with(&start.options, is_outdated),
         given: start.given.only(is_outdated).onto(&still_given),
-        programs: programs.clone(),
-        etcd_steps: stored.target.intermediate_programs(),
+        final_binaries: programs.clone(),
+        etcd_steps: stored.target.intermediate_binaries(),
         etcd_choice: stored.etcd_choice.clone(),
     })
 }

@@ -29,7 +29,7 @@ struct Case {
     /// The service's current options and etcd version.
     current: (Value, &'static str),
     /// The complete options and the etcd version after the forbidden change.
-    wanted: (Value, &'static str),
+    proposed: (Value, &'static str),
     is_on_dcos: bool,
     /// Text that the refusal must contain.
     expected_text: &'static str,
@@ -50,7 +50,7 @@ fn case_of(rule: Rule, directory: &TempDir) -> Case {
     let with_tls = |etcd: Value| merged(tls.clone(), &json!({"etcd": etcd}));
     let case = |current: &Value, proposed: Value, expected_text, refused_in| Case {
         current: (current.clone(), "3.5.32"),
-        wanted: (proposed, "3.5.32"),
+        proposed: (proposed, "3.5.32"),
         is_on_dcos: false,
         expected_text,
         refused_in,
@@ -60,7 +60,7 @@ fn case_of(rule: Rule, directory: &TempDir) -> Case {
         ..case
     };
     let upgrade = |options: Value, expected_text, refused_in| Case {
-        wanted: (options.clone(), "3.6.17"),
+        proposed: (options.clone(), "3.6.17"),
         ..case(&options, Value::Null, expected_text, refused_in)
     };
     match rule {
@@ -157,7 +157,7 @@ fn case_of(rule: Rule, directory: &TempDir) -> Case {
 }
 
 impl Case {
-    fn start(&self, options: &Value, is_removed: bool) -> StartOptions {
+    fn start_options(&self, options: &Value, is_removed: bool) -> StartOptions {
         let marathon = Marathon::new(|name| match name {
             "MARATHON_APP_ID" if self.is_on_dcos => Some("/etcd".to_owned()),
             "MESOS_SANDBOX" if self.is_on_dcos => Some("/".to_owned()),
@@ -170,19 +170,19 @@ impl Case {
         }
     }
 
-    fn wanted_binaries(&self) -> Binaries {
-        let checksum = if self.wanted.1 == self.current.1 {
+    fn proposed_binaries(&self) -> Binaries {
+        let checksum = if self.proposed.1 == self.current.1 {
             "a"
         } else {
             "b"
         };
-        served(checksum, self.wanted.1, "e").binaries
+        served(checksum, self.proposed.1, "e").binaries
     }
 
     /// Returns a service whose three members run with the case's current options.
     fn running_service(&self) -> Service {
         let service = Service::new();
-        let start = self.start(&self.current.0, false);
+        let start = self.start_options(&self.current.0, false);
         let InitialState { model, version, .. } =
             begin(&service.store, &start, &served("a", self.current.1, "e")).unwrap();
         let mut state = samples::formed_state();
@@ -200,7 +200,7 @@ impl Case {
         let findings = Box::pin(startup::inspect(
             &service.store,
             start,
-            self.wanted_binaries(),
+            self.proposed_binaries(),
             &secrets,
         ))
         .await
@@ -219,8 +219,10 @@ impl Case {
         )
             -> Result<options_gate::Proposal, etcd_config::load::LoadErrors>,
     ) -> String {
-        let (service, start) =
-            (self.running_service(), self.start(&self.current.0, false));
+        let (service, start) = (
+            self.running_service(),
+            self.start_options(&self.current.0, false),
+        );
         let state = service.store.load().unwrap().unwrap().state;
         let current =
             configuration_of(&service.store.target(state.target()).unwrap().unwrap())
@@ -233,14 +235,14 @@ impl Case {
         let findings = Box::pin(inspection::inspect(
             Some(&current),
             &proposal,
-            self.wanted_binaries(),
+            self.proposed_binaries(),
             access,
         ))
         .await;
-        let context = Facts {
+        let context = ValidationContext {
             platform: start.platform(),
             state: &state,
-            largest_database: 64 << 20,
+            largest_database_bytes: 64 << 20,
             findings: &findings,
         };
         let decision = options_gate::validate(Some(&current), &proposal, &context);
@@ -253,17 +255,23 @@ impl Case {
     /// Submits the forbidden change as the given kind of proposal, and returns the text of the
     /// refusals. The match is exhaustive, so a new kind does not compile without an arm here.
     async fn refusals_in(&self, kind: ProposalKind) -> String {
-        let proposed = &self.wanted.0;
+        let proposed = &self.proposed.0;
         let file = merged(started(proposed).given.to_json(), proposed);
         let text = file.to_string().into_bytes();
         match kind {
             ProposalKind::FirstStart => {
-                self.refusals_of_start(&Service::new(), &self.start(proposed, false))
-                    .await
+                self.refusals_of_start(
+                    &Service::new(),
+                    &self.start_options(proposed, false),
+                )
+                .await
             }
             ProposalKind::Removal => {
-                self.refusals_of_start(&Service::new(), &self.start(proposed, true))
-                    .await
+                self.refusals_of_start(
+                    &Service::new(),
+                    &self.start_options(proposed, true),
+                )
+                .await
             }
             ProposalKind::Start => {
                 let other = merged(
@@ -272,12 +280,12 @@ impl Case {
                 );
                 self.refusals_of_start(
                     &self.running_service(),
-                    &self.start(&other, false),
+                    &self.start_options(&other, false),
                 )
                 .await
             }
             ProposalKind::Restart => {
-                let mut start = self.start(&self.current.0, false);
+                let mut start = self.start_options(&self.current.0, false);
                 start.options = start.options.in_process_of(&started(proposed).options);
                 self.refusals_of_start(&self.running_service(), &start)
                     .await
@@ -321,7 +329,7 @@ impl Case {
     }
 
     async fn refusals_in_web_form(&self) -> String {
-        let given = started(&self.wanted.0).given;
+        let given = started(&self.proposed.0).given;
         let options = given.applied_to(&Options::default());
         let to_form_field = |row: &etcd_config::OptionRow| match (row.value)(&options) {
             etcd_config::Value::Text(text) => (row.name.to_owned(), text),
@@ -330,7 +338,8 @@ impl Case {
         };
         let fields = Vec::from_iter(given.rows().map(to_form_field));
         self.refusals_of_request(|start, current| {
-            let edited = crate::web_ui::options::changed(&current.options, &fields);
+            let edited =
+                crate::web_ui::options::changed_options(&current.options, &fields);
             proposals::merge(start, current, edited.to_string().as_bytes())
         })
         .await

@@ -25,14 +25,14 @@ fn on_dcos(options: &Value, keeps_sandbox: bool) -> StartOptions {
     }
 }
 
-fn with_certificates(options: &Value) -> Value {
+fn with_client_certificates(options: &Value) -> Value {
     merged(
         json!({"etcd": {"tls_enabled": true, "client_cert_auth": true}}),
         options,
     )
 }
 
-fn missing_at_first_start(start: &StartOptions) -> Vec<MissingProtection> {
+fn missing_protections_at_first_start(start: &StartOptions) -> Vec<MissingProtection> {
     begin(&Service::new().store, start, &usual())
         .unwrap()
         .model
@@ -71,12 +71,15 @@ fn on_plain_mesos_a_new_cluster_is_open_only_by_name() {
         (json!({"tls_enabled": true, "client_cert_auth": true}), &[]),
     ] {
         assert_eq!(
-            missing_at_first_start(&started(&json!({"etcd": etcd}))),
+            missing_protections_at_first_start(&started(&json!({"etcd": etcd}))),
             expected,
             "{etcd}"
         );
     }
-    assert_eq!(missing_at_first_start(&on_dcos(&json!({}), false)), []);
+    assert_eq!(
+        missing_protections_at_first_start(&on_dcos(&json!({}), false)),
+        []
+    );
 
     let service = Service::new();
     service.start(&json!({}));
@@ -91,16 +94,22 @@ fn on_plain_mesos_a_new_cluster_is_open_only_by_name() {
 
 #[test]
 fn on_dcos_a_first_start_goes_on_but_only_a_rebuild_or_make_up_may_bootstrap() {
-    let open = with_certificates(&json!({}));
+    let open = with_client_certificates(&json!({}));
     assert_eq!(
-        missing_at_first_start(&on_dcos(&open, false)),
+        missing_protections_at_first_start(&on_dcos(&open, false)),
         [ZooKeeperCredentials, BackupEncryption]
     );
-    assert_eq!(missing_at_first_start(&on_dcos(&open, true)), []);
-    let rebuild = with_certificates(
+    assert_eq!(
+        missing_protections_at_first_start(&on_dcos(&open, true)),
+        []
+    );
+    let rebuild = with_client_certificates(
         &json!({"backup": {"restore_from": "latest", "store": "s3://b"}}),
     );
-    assert_eq!(missing_at_first_start(&on_dcos(&rebuild, false)), []);
+    assert_eq!(
+        missing_protections_at_first_start(&on_dcos(&rebuild, false)),
+        []
+    );
 }
 
 #[test]
@@ -129,7 +138,7 @@ fn on_dcos_client_certificates_need_a_protected_state_and_protected_backups() {
     ] {
         let refusals = refusals(
             &plain,
-            &on_dcos(&with_certificates(options), false),
+            &on_dcos(&with_client_certificates(options), false),
             findings,
         );
         assert_eq!(refusals.len(), expected.len(), "{refusals:?}");
@@ -138,9 +147,9 @@ fn on_dcos_client_certificates_need_a_protected_state_and_protected_backups() {
         }
     }
 
-    let protected = on_dcos(&with_certificates(&store), false);
+    let protected = on_dcos(&with_client_certificates(&store), false);
     let without_store =
-        with_certificates(&merged(state, &json!({"backup": {"store": ""}})));
+        with_client_certificates(&merged(state, &json!({"backup": {"store": ""}})));
     assert_eq!(
         refusals(&protected, &on_dcos(&without_store, false), &usual()).len(),
         1
@@ -149,7 +158,7 @@ fn on_dcos_client_certificates_need_a_protected_state_and_protected_backups() {
     assert_eq!(
         refusals(
             &on_local_dcos(&json!({})),
-            &on_local_dcos(&with_certificates(&json!({}))),
+            &on_local_dcos(&with_client_certificates(&json!({}))),
             &usual()
         ),
         [""; 0]
@@ -158,14 +167,14 @@ fn on_dcos_client_certificates_need_a_protected_state_and_protected_backups() {
 
 #[test]
 fn on_dcos_a_service_that_is_exposed_already_runs_on_but_gets_no_authentication() {
-    let exposed = on_dcos(&with_certificates(&json!({})), false);
+    let exposed = on_dcos(&with_client_certificates(&json!({})), false);
     let other_executor = served("a", "3.5.30", "f");
     for options in [json!({}), file(5, 150)] {
-        let next = on_dcos(&with_certificates(&options), false);
+        let next = on_dcos(&with_client_certificates(&options), false);
         assert_eq!(refusals(&exposed, &next, &other_executor), [""; 0]);
     }
     let with_users = on_dcos(
-        &with_certificates(&json!({"etcd": {"auth_enabled": true}})),
+        &with_client_certificates(&json!({"etcd": {"auth_enabled": true}})),
         false,
     );
     assert_eq!(refusals(&exposed, &with_users, &usual()).len(), 2);
@@ -173,10 +182,13 @@ fn on_dcos_a_service_that_is_exposed_already_runs_on_but_gets_no_authentication(
 
 #[test]
 fn on_dcos_a_running_update_can_be_cancelled_back_to_exposed_options() {
-    let exposed = on_dcos(&with_certificates(&json!({"backup": {"store": ""}})), false);
+    let exposed = on_dcos(
+        &with_client_certificates(&json!({"backup": {"store": ""}})),
+        false,
+    );
     let with_store =
         json!({"backup": {"store": "s3://b"}, "etcd": {"heartbeat_interval": 150}});
-    let with_store = on_dcos(&with_certificates(&with_store), false);
+    let with_store = on_dcos(&with_client_certificates(&with_store), false);
     let without_certificates = on_dcos(
         &json!({"etcd": {"tls_enabled": true, "client_cert_auth": false}}),
         false,

@@ -7,13 +7,13 @@ use super::*;
 
 const TWO_WEEKS: u64 = 1_209_600;
 const TEN_YEARS: u64 = 315_360_000;
-const TIMEOUT: &str = "scheduler.framework_failover_timeout";
+const FAILOVER_TIMEOUT_OPTION: &str = "scheduler.framework_failover_timeout";
 /// The Marathon app ID on each platform: none on plain Mesos, and one on DC/OS.
 const PLATFORMS: [Option<&str>; 2] = [None, Some("/etcd")];
 
 /// Returns the start options for an operator's `options`. If `app` names a Marathon app (DC/OS),
 /// all defaults count as explicitly set, because Cosmos fills them in.
-fn start_on(app: Option<&str>, options: &Value) -> StartOptions {
+fn start_options_on(app: Option<&str>, options: &Value) -> StartOptions {
     let mut start = started(options);
     start.marathon.app = app.map(str::to_owned);
     if app.is_some() {
@@ -26,7 +26,7 @@ fn start_on(app: Option<&str>, options: &Value) -> StartOptions {
 /// Returns a service whose state store looks as release 1.7.0 left it after a start with these
 /// options.
 fn stored_by_1_7_0(app: Option<&str>, options: &Value) -> Service {
-    let mut start = start_on(app, options);
+    let mut start = start_options_on(app, options);
     start.given = start.given.only(|row| row.name != "etcd.reclaim_history");
     let mut stored =
         stored_target(&start.options, &start.given, usual().binaries.programs);
@@ -41,7 +41,7 @@ fn stored_by_1_7_0(app: Option<&str>, options: &Value) -> Service {
             if options[section].get(key).is_none()
                 && let Some(value) = document.pointer_mut(&format!("/{section}/{key}"))
             {
-                *value = new.earlier.to_json();
+                *value = new.previous_default.to_json();
             }
         }
     }
@@ -60,7 +60,7 @@ fn stored_by_1_7_0(app: Option<&str>, options: &Value) -> Service {
 
 impl Service {
     fn upgrade(&self, app: Option<&str>, options: &Value) -> InitialState {
-        begin(&self.store, &start_on(app, options), &usual()).unwrap()
+        begin(&self.store, &start_options_on(app, options), &usual()).unwrap()
     }
 
     fn current_target(&self) -> (TargetId, StoredTarget) {
@@ -90,7 +90,7 @@ fn the_retention_that_cosmos_filled_in_for_1_7_0_does_not_count() {
             };
             let service = stored_by_1_7_0(app, &options(5));
             let by_operator = started(&options(members)).given;
-            let mut start = start_on(app, &options(members));
+            let mut start = start_options_on(app, &options(members));
             start.given = start.given.only(|row| {
                 !KEEP_OPTIONS.contains(&row.name) || by_operator.contains(row.name)
             });
@@ -114,7 +114,7 @@ fn the_retention_that_cosmos_filled_in_for_1_7_0_does_not_count() {
     }
 }
 
-fn announced(initial: &InitialState) -> Vec<&str> {
+fn newly_defaulted_options(initial: &InitialState) -> Vec<&str> {
     let changes = initial.new_defaults.iter();
     changes.map(|change| change.option).collect()
 }
@@ -125,13 +125,17 @@ fn new_defaults_apply_once_and_change_no_member() {
         let service = stored_by_1_7_0(app, &file(3, 150));
         let (old_id, old) = service.current_target();
         let all = Vec::from_iter(NEW_DEFAULTS.iter().map(|new| new.option));
-        let previewed = preview(&service.store, &start_on(app, &file(3, 150)), &usual());
+        let previewed = preview(
+            &service.store,
+            &start_options_on(app, &file(3, 150)),
+            &usual(),
+        );
         let previewed = previewed.unwrap().unwrap().changes;
         assert_eq!(previewed.len(), all.len(), "{previewed:?}");
 
         let first = service.upgrade(app, &file(3, 150));
         check(&first, (3, 150), &[]);
-        assert_eq!(announced(&first), all);
+        assert_eq!(newly_defaulted_options(&first), all);
         for change in &first.new_defaults {
             let row = etcd_config::find_option(change.option).unwrap();
             assert_eq!(
@@ -149,10 +153,10 @@ fn new_defaults_apply_once_and_change_no_member() {
         );
         assert_eq!(new.target.needs, old.target.needs);
         // The new defaults do not count as changes that an operator has made.
-        assert_eq!(service.store.changes(&old_id, &new_id).unwrap(), []);
+        assert_eq!(service.store.option_changes(&old_id, &new_id).unwrap(), []);
 
         let second = service.upgrade(app, &file(3, 150));
-        assert_eq!(announced(&second), [""; 0]);
+        assert_eq!(newly_defaulted_options(&second), [""; 0]);
         assert_eq!(second.model.target_id, new_id);
     }
 }
@@ -165,7 +169,7 @@ fn a_value_that_an_operator_has_set_stays() {
             let first = stored_by_1_7_0(app, &options).upgrade(app, &options);
             let in_force = first.options.scheduler.framework_failover_timeout;
             assert_eq!(in_force, Seconds(timeout));
-            assert!(!announced(&first).contains(&TIMEOUT));
+            assert!(!newly_defaulted_options(&first).contains(&FAILOVER_TIMEOUT_OPTION));
         }
     }
 }
@@ -181,7 +185,9 @@ fn the_upgrade_can_switch_a_new_option_off_even_if_its_other_options_are_refused
                 let initial = service.upgrade(app, &options);
                 check(&initial, (3, 100), errors);
                 assert!(initial.model.target.keeps_history);
-                assert!(!announced(&initial).contains(&"etcd.reclaim_history"));
+                assert!(
+                    !newly_defaulted_options(&initial).contains(&"etcd.reclaim_history")
+                );
             }
         }
     }
@@ -218,6 +224,6 @@ fn a_later_refused_start_does_not_bring_the_default_back() {
 fn a_new_service_has_no_earlier_defaults() {
     let service = Service::new();
     for _ in 0..2 {
-        assert_eq!(announced(&service.start(&json!({}))), [""; 0]);
+        assert_eq!(newly_defaulted_options(&service.start(&json!({}))), [""; 0]);
     }
 }

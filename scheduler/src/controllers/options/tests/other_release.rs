@@ -6,15 +6,15 @@ use etcd_config::merged;
 use super::*;
 
 impl Service {
-    fn current(&self) -> StoredTarget {
+    fn current_stored_target(&self) -> StoredTarget {
         let id = self.store.load().unwrap().unwrap().state.target().clone();
         self.store.target(&id).unwrap().unwrap()
     }
 
     /// Merges `patch` into the options of the stored target, and into the stored options of the
     /// last start.
-    fn patch(&self, patch: &Value) {
-        let mut target = self.current();
+    fn patch_stored_options(&self, patch: &Value) {
+        let mut target = self.current_stored_target();
         target.options = merged(target.options, patch);
         target.given = target.given.map(|given| merged(given, patch));
         self.store.put_sample_target(&target.id(), &target).unwrap();
@@ -35,7 +35,7 @@ fn known_keys_stay_in_force_and_unknown_ones_are_dropped() {
     let service = Service::new();
     service.start(&with_tls(5));
     service.put(&with_tls(5), &file(5, 150), false).unwrap();
-    service.patch(&json!({"etcd": {"later": 1}, "proxy": {"count": 2}}));
+    service.patch_stored_options(&json!({"etcd": {"later": 1}, "proxy": {"count": 2}}));
 
     check(
         &service.start(&with_tls(3)),
@@ -57,11 +57,15 @@ fn known_keys_stay_in_force_and_unknown_ones_are_dropped() {
 
     service.put(&with_tls(5), &file(5, 200), false).unwrap();
     let after = service.store.load().unwrap().unwrap().state;
-    let previous = service.store.options_before(&after).unwrap().unwrap();
+    let previous = service
+        .store
+        .options_before_last_change(&after)
+        .unwrap()
+        .unwrap();
     service.put(&with_tls(5), &previous, true).unwrap();
     check(&service.start(&with_tls(7)), (7, 150), &[]);
 
-    let stored = service.current();
+    let stored = service.current_stored_target();
     assert_eq!(stored.options["etcd"].get("later"), None);
     assert_eq!(stored.given.unwrap().get("proxy"), None);
 }
@@ -76,12 +80,12 @@ fn no_start_changes_a_target_whose_options_are_unreadable() {
     for patch in [Value::Null, json!([]), json!({"node": 1}), unknown_value] {
         let service = Service::new();
         let before = service.start(&merged(with_tls(5), &tuned)).model.target;
-        service.patch(&patch);
-        let stored = service.current();
+        service.patch_stored_options(&patch);
+        let stored = service.current_stored_target();
         let initial = service.start_with(&file(3, 200), &served("b", "3.6.17", "f"));
         check(&initial, (5, 100), &[unreadable::ADVICE]);
         assert_eq!(initial.model.target, before);
-        assert_eq!(service.current(), stored);
+        assert_eq!(service.current_stored_target(), stored);
         let mut derived = target(&initial.options, usual().binaries.programs);
         derived
             .missing_protections

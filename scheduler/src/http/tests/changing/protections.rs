@@ -11,7 +11,7 @@ async fn service_with(options: &Value) -> Changing {
     service
 }
 
-fn access_control() -> Value {
+fn access_control_options() -> Value {
     json!({"etcd": {"tls_enabled": true, "client_cert_auth": true, "auth_enabled": true}})
 }
 
@@ -36,7 +36,7 @@ fn refused_options(answer: &Answer) -> Vec<String> {
 async fn a_replacement_that_omits_a_protection_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let all_protections =
-        etcd_config::merged(access_control(), &backup_options(&directory));
+        etcd_config::merged(access_control_options(), &backup_options(&directory));
     let service = service_with(&all_protections).await;
     let target_id = || service.model.lock().unwrap().target_id.clone();
     let before = target_id();
@@ -85,7 +85,7 @@ async fn a_rollback_switches_off_what_its_update_has_switched_on() {
         service.complete_update();
         service
             .set(etcd_config::merged(
-                access_control(),
+                access_control_options(),
                 &backup_options(&directory),
             ))
             .await;

@@ -3,7 +3,7 @@
 
 use super::*;
 
-fn writer(service: &Service) -> Browser<'_> {
+fn read_write_browser(service: &Service) -> Browser<'_> {
     let token = Some("write-write-write");
     Browser { service, token }
 }
@@ -17,7 +17,7 @@ fn between<'a>(text: &'a str, from: &str, to: &str) -> &'a str {
 
 #[tokio::test]
 async fn the_next_step_follows_the_headline() {
-    let body = writer(&healthy()).get("/page/").await.body;
+    let body = read_write_browser(&healthy()).get("/page/").await.body;
     assert!(!body.contains("Next step"), "{body}");
     let mut model = samples::healthy_model();
     for probe in model.observed.probes_mut() {
@@ -27,7 +27,7 @@ async fn the_next_step_follows_the_headline() {
         answer.db_size_bytes = samples::target().tuning.quota_backend_bytes;
     }
     let service = Service::of(&model);
-    let body = writer(&service).get("/page/").await.body;
+    let body = read_write_browser(&service).get("/page/").await.body;
     let banner = between(&body, "class=\"safety bad\"", "</header>");
     let step = between(banner, "</h1>", "</p>");
     let advice = "Next step: </strong>Run <span class=\"copy\"><code tabindex=\"0\">dcos-etcd defragment --free-space</code>";
@@ -43,8 +43,11 @@ async fn without_a_quorum_nothing_is_in_sync_or_offered_to_stop() {
         answer.leader = None;
         answer.linearizable = false;
     }
-    let with_quorum = writer(&healthy()).get("/page/").await.body;
-    let without = writer(&Service::of(&model)).get("/page/").await.body;
+    let with_quorum = read_write_browser(&healthy()).get("/page/").await.body;
+    let without = read_write_browser(&Service::of(&model))
+        .get("/page/")
+        .await
+        .body;
     for part in ["in sync", "Restart all", ">Drain<", ">Back up<"] {
         assert!(
             with_quorum.contains(part) && !without.contains(part),
@@ -74,7 +77,7 @@ async fn overview_after_a_pass(model: &etcd_planner::Model) -> String {
     let decision = etcd_planner::plan(model, &pass_context);
     let published =
         samples::published_with(model, decision.waiting, decision.service_waiting);
-    let page = writer(&Service::showing(published))
+    let page = read_write_browser(&Service::showing(published))
         .get("/page/")
         .await
         .body;
@@ -113,7 +116,10 @@ async fn a_serious_warning_is_red_and_the_banner_is_not_green() {
     for probe in model.observed.probes_mut() {
         probe.answer.as_mut().unwrap().version = "3.5.0".to_owned();
     }
-    let body = writer(&Service::of(&model)).get("/page/").await.body;
+    let body = read_write_browser(&Service::of(&model))
+        .get("/page/")
+        .await
+        .body;
     assert!(body.contains("class=\"safety busy\""), "{body}");
     let warnings = between(&body, "class=\"warnings\"", "</ul>");
     assert!(warnings.contains("class=\"mark serious\""), "{warnings}");
@@ -125,7 +131,7 @@ async fn the_overview_has_20_lines_of_events() {
     for _ in 0..30 {
         log_restart_request(&service, 0, 0);
     }
-    let body = reader(&service).get("/page/").await.body;
+    let body = read_only_browser(&service).get("/page/").await.body;
     assert_eq!(body.matches("class=\"event\"").count(), 20);
     assert!(body.contains("Older events"), "{body}");
 }
@@ -133,7 +139,7 @@ async fn the_overview_has_20_lines_of_events() {
 #[tokio::test]
 async fn the_footer_has_the_release() {
     let service = healthy();
-    let body = writer(&service).get("/page/").await.body;
+    let body = read_write_browser(&service).get("/page/").await.body;
     let footer = between(&body, "<footer>", "</footer>");
     assert!(footer.contains(env!("CARGO_PKG_VERSION")), "{footer}");
 }
@@ -170,16 +176,18 @@ async fn a_request_is_one_line_and_older_events_come_on_demand() {
         let lines = body.matches("<summary class=\"event\"").count();
         (lines, body.matches("class=\"event\"").count())
     };
-    let body = reader(&service).get("/page/").await.body;
+    let body = read_only_browser(&service).get("/page/").await.body;
     assert_eq!(count(&body), (20, 200));
     assert!(body.contains("9 events in 0 s"), "{body}");
     let before = between(&body, "name=\"before\" value=\"", "\"");
     assert_eq!(before, sequences[10].to_string());
     let older = format!("/page/events?before={before}");
-    let body = reader(&service).get(&older).await.body;
+    let body = read_only_browser(&service).get(&older).await.body;
     assert_eq!(count(&body), (10, 101), "with the start of the scheduler");
     assert!(!body.contains("name=\"before\""), "{body}");
-    let body = reader(&service).get(&format!("{older}&pod=etcd-1")).await;
+    let body = read_only_browser(&service)
+        .get(&format!("{older}&pod=etcd-1"))
+        .await;
     assert_eq!(count(&body.body), (5, 50));
 }
 
@@ -188,7 +196,10 @@ async fn the_page_of_a_pod_begins_with_its_events() {
     let service = healthy();
     log_restart_request(&service, 0, 1);
     log_restart_request(&service, 1, 1);
-    let body = reader(&service).get("/page/pod?name=etcd-1").await.body;
+    let body = read_only_browser(&service)
+        .get("/page/pod?name=etcd-1")
+        .await
+        .body;
     let first = between(&body, "<section", "</section>");
     assert!(first.contains("etcd-1 is being stopped"), "{first}");
     assert!(!first.contains("etcd-0"), "{first}");
@@ -199,7 +210,7 @@ async fn sizes_have_one_unit() {
     let service = healthy();
     store_options_change(&service);
     for path in ["/page/", "/page/pod?name=etcd-1", "/page/options"] {
-        let body = reader(&service).get(path).await.body;
+        let body = read_only_browser(&service).get(path).await.body;
         let words = body.split(|it: char| !it.is_ascii_alphabetic());
         let is_unit = |word: &&str| word.len() <= 3 && word.ends_with('B');
         let units: Vec<&str> = words.filter(is_unit).collect();
@@ -215,7 +226,9 @@ async fn all_mistakes_are_beside_their_fields() {
     // The four values are: not a number, below the minimum, invalid only in combination with
     // another option, and valid.
     let form = "node.mem=much&etcd.quota=1&etcd.election_timeout=300&node.cpus=0.5";
-    let answer = writer(&service).post("/page/options", form).await;
+    let answer = read_write_browser(&service)
+        .post("/page/options", form)
+        .await;
     assert_eq!(answer.status, 400);
     let option = |name: &str| {
         let label = format!("<label for=\"{name}\"");
@@ -240,7 +253,7 @@ async fn all_mistakes_are_beside_their_fields() {
 async fn what_cannot_be_changed_says_why() {
     let service = healthy();
     store_options_change(&service);
-    let body = writer(&service).get("/page/options").await.body + "<label";
+    let body = read_write_browser(&service).get("/page/options").await.body + "<label";
     for (name, expected_text) in [
         ("service.name", Some("Install a second service")),
         ("service.role", Some("only when it starts")),
@@ -258,7 +271,7 @@ async fn what_cannot_be_changed_says_why() {
             "{option}"
         );
     }
-    let body = reader(&service).get("/page/options").await.body;
+    let body = read_only_browser(&service).get("/page/options").await.body;
     assert!(body.contains("<fieldset disabled>"), "{body}");
     assert!(body.contains("You can only read here."), "{body}");
 }

@@ -37,7 +37,7 @@ impl Platform {
 
 pub(super) struct Installation {
     pub(super) platform: Platform,
-    pub(super) world: Box<World>,
+    pub(super) simulation: Box<World>,
     service: Box<Service>,
     package: Package,
     /// The package options that DC/OS (Cosmos) stores for the service. Empty on plain Mesos.
@@ -86,13 +86,13 @@ impl Installation {
         };
         let mut installation = Installation {
             platform,
-            world: Box::new(World::new(1, cluster, Faults::NONE)),
+            simulation: Box::new(World::new(1, cluster, Faults::NONE)),
             service: Box::new(healthy()),
             package: build_package(root.path()),
             cosmos_options: json!({}),
             root,
         };
-        let mut document = installation.document(options);
+        let mut document = installation.options_document(options);
         if platform == Platform::Mesos {
             let unprotected =
                 json!({"etcd": {"tls_enabled": false, "client_cert_auth": false}});
@@ -102,11 +102,11 @@ impl Installation {
         if platform == Platform::Dcos {
             installation.cosmos_options = document;
         }
-        let mut model = installation.begin().await;
+        let mut model = installation.load_initial_model().await;
         // Clears the framework ID, because the simulated master assigns one.
         *model.state.edit_framework_id() = None;
         installation.restart_with(model);
-        installation.world.roll_out().unwrap();
+        installation.simulation.roll_out().unwrap();
         installation
     }
 
@@ -138,7 +138,7 @@ impl Installation {
     }
 
     /// Loads and validates the options as a starting scheduler does, and returns the initial model.
-    async fn begin(&mut self) -> Model {
+    async fn load_initial_model(&mut self) -> Model {
         let environment = self.environment();
         let marathon = Marathon::new(|name| environment.get(name).cloned());
         let loaded = load(&Sources {
@@ -148,17 +148,17 @@ impl Installation {
         })
         .unwrap();
         let state = &mut self.service.state;
-        state.started = Arc::new(StartOptions::new(&loaded, marathon));
-        let options = state.started.effective(&state.store).unwrap().options;
+        state.start_options = Arc::new(StartOptions::new(&loaded, marathon));
+        let options = state.start_options.effective(&state.store).unwrap().options;
         let history = EtcdHistory::read(&state.store).unwrap();
         let served = binaries::preview_binaries(
             &options,
-            &state.started.marathon.package_etcds,
+            &state.start_options.marathon.package_etcds,
             &history,
         )
         .await
         .unwrap();
-        let model = begin(&state.store, &state.started, &served.into())
+        let model = begin(&state.store, &state.start_options, &served.into())
             .unwrap()
             .model;
         assert_eq!(model.observed.target_errors, [""; 0]);
@@ -166,13 +166,13 @@ impl Installation {
     }
 
     fn restart_with(&mut self, model: Model) {
-        (self.world.stored, self.world.model) = (model.state.clone(), model);
-        self.world.crash();
+        (self.simulation.stored, self.simulation.model) = (model.state.clone(), model);
+        self.simulation.crash();
     }
 
     /// Returns the options document that the CLI would send for `line`, a space-separated list of
     /// `OPTION=VALUE`.
-    fn document(&self, line: &str) -> Value {
+    fn options_document(&self, line: &str) -> Value {
         let mut document = if line.contains("--replace") {
             json!({})
         } else {
@@ -197,12 +197,12 @@ impl Installation {
             "/v1/configurations/target?dry_run={dry_run}&replace={}",
             line.contains("--replace")
         );
-        self.ask("PUT", &path, self.document(line).to_string())
+        self.send_request("PUT", &path, self.options_document(line).to_string())
             .await
     }
 
-    async fn ask(&mut self, method: &str, path: &str, body: String) -> Answer {
-        let (world, (sender, mut commands)) = (&mut self.world, Orders::channel());
+    async fn send_request(&mut self, method: &str, path: &str, body: String) -> Answer {
+        let (world, (sender, mut commands)) = (&mut self.simulation, Orders::channel());
         self.service.state.commands = sender;
         let published = Published::of(&world.model, Default::default(), world.now);
         let (agents, totals) = world.agents_with_totals();
@@ -233,13 +233,16 @@ impl Installation {
     fn save_state(&self) {
         let store = &self.service.state.store;
         store
-            .save(&self.world.stored, store.load().unwrap().unwrap().version)
+            .save(
+                &self.simulation.stored,
+                store.load().unwrap().unwrap().version,
+            )
             .unwrap();
     }
 
     pub(super) async fn restart_scheduler(&mut self) {
         self.save_state();
-        let model = self.begin().await;
+        let model = self.load_initial_model().await;
         self.restart_with(model);
     }
 
@@ -249,7 +252,7 @@ impl Installation {
         self.save_state();
         if self.platform == Platform::Mesos {
             let answer = self
-                .ask(
+                .send_request(
                     "PUT",
                     "/v1/configurations/target?previous=true",
                     String::new(),
@@ -257,8 +260,11 @@ impl Installation {
                 .await;
             return assert_eq!(answer.status, 200, "{}", answer.body);
         }
-        let published =
-            Published::of(&self.world.model, Default::default(), self.world.now);
+        let published = Published::of(
+            &self.simulation.model,
+            Default::default(),
+            self.simulation.now,
+        );
         let Ok(options) = crate::api::configurations::cancel::previous_options(
             &self.service.state,
             &published,
@@ -267,7 +273,7 @@ impl Installation {
         else {
             panic!("the cancel is refused");
         };
-        self.cosmos_options = etcd_config::for_package(&options);
+        self.cosmos_options = etcd_config::to_package_format(&options);
         self.restart_scheduler().await;
     }
 
@@ -277,8 +283,8 @@ impl Installation {
             let answer = self.put(line, false).await;
             assert_eq!(answer.status, 200, "{line}: {}", answer.body);
         } else {
-            self.cosmos_options = self.document(line);
-            let model = self.begin().await;
+            self.cosmos_options = self.options_document(line);
+            let model = self.load_initial_model().await;
             self.restart_with(model);
         }
     }

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 
 use etcd_planner::model::state::OperationResult;
 
-use super::compare;
+use super::assert_preview_matches_rollout;
 use super::installation::{Installation, Platform};
 
 /// Returns the settings that request an upgrade to etcd 3.7. On plain Mesos, `ROOT` stands for a
 /// directory with a subdirectory for each release.
-fn upgrade_line(platform: Platform) -> &'static str {
+fn upgrade_settings(platform: Platform) -> &'static str {
     match platform {
         Platform::Mesos => "scheduler.etcd_dir=ROOT etcd.version=3.7",
         Platform::Dcos => "etcd.version=3.7",
@@ -18,8 +18,8 @@ fn upgrade_line(platform: Platform) -> &'static str {
 }
 
 /// Returns the etcd versions that the members are launched with, oldest first.
-fn versions(installation: &Installation) -> Vec<String> {
-    let configs = installation.world.stored.launch_configs_in_use();
+fn member_versions(installation: &Installation) -> Vec<String> {
+    let configs = installation.simulation.stored.launch_configs_in_use();
     let mut versions =
         Vec::from_iter(configs.map(|config| config.program.version.unwrap().to_string()));
     versions.sort();
@@ -31,11 +31,11 @@ fn versions(installation: &Installation) -> Vec<String> {
 fn run_until(installation: &mut Installation, expected: [&str; 3]) -> BTreeSet<String> {
     let mut backups = BTreeSet::new();
     for _ in 0..3000 {
-        if versions(installation) == expected {
+        if member_versions(installation) == expected {
             return backups;
         }
-        installation.world.step().unwrap();
-        let snapshot = installation.world.stored.snapshot();
+        installation.simulation.step().unwrap();
+        let snapshot = installation.simulation.stored.pre_upgrade_snapshot();
         backups.extend(
             snapshot
                 .and_then(|snapshot| snapshot.precedes)
@@ -44,7 +44,7 @@ fn run_until(installation: &mut Installation, expected: [&str; 3]) -> BTreeSet<S
     }
     panic!(
         "the members have {:?}, and not {expected:?}",
-        versions(installation)
+        member_versions(installation)
     );
 }
 
@@ -52,11 +52,15 @@ fn run_until(installation: &mut Installation, expected: [&str; 3]) -> BTreeSet<S
 async fn the_preview_has_the_path_and_all_restarts() {
     for platform in Platform::ALL {
         let mut installation = Installation::deploy(platform, "").await;
-        let preview = installation.preview(upgrade_line(platform)).await.unwrap();
+        let preview = installation
+            .preview(upgrade_settings(platform))
+            .await
+            .unwrap();
         assert_eq!(preview.upgrade_path, ["3.5.32", "3.6.17", "3.7.5"]);
         assert_eq!(preview.restart_rounds, 2);
-        compare(&mut installation, upgrade_line(platform)).await;
-        assert_eq!(versions(&installation), ["3.7.5"; 3]);
+        assert_preview_matches_rollout(&mut installation, upgrade_settings(platform))
+            .await;
+        assert_eq!(member_versions(&installation), ["3.7.5"; 3]);
         let refusal = installation.preview("etcd.version=3.8").await.unwrap_err();
         assert!(
             refusal.contains("carries etcd 3.5.32, 3.6.17, 3.7.5"),
@@ -70,7 +74,7 @@ async fn each_step_has_its_backup_and_one_operation_outlasts_all_restarts_of_the
  {
     for platform in Platform::ALL {
         let mut installation = Installation::deploy(platform, "").await;
-        installation.apply(upgrade_line(platform)).await;
+        installation.apply(upgrade_settings(platform)).await;
         let mut backups = BTreeSet::new();
         for stage in [
             ["3.5.32", "3.5.32", "3.6.17"],
@@ -81,7 +85,7 @@ async fn each_step_has_its_backup_and_one_operation_outlasts_all_restarts_of_the
             backups.extend(run_until(&mut installation, stage));
             let running = Vec::from_iter(
                 installation
-                    .world
+                    .simulation
                     .stored
                     .operations()
                     .running()
@@ -90,10 +94,10 @@ async fn each_step_has_its_backup_and_one_operation_outlasts_all_restarts_of_the
             assert_eq!(running.len(), 1, "{platform:?} {stage:?}: {running:?}");
             installation.restart_scheduler().await;
         }
-        installation.world.roll_out().unwrap();
+        installation.simulation.roll_out().unwrap();
         assert_eq!(Vec::from_iter(backups), ["3.6.17", "3.7.5"]);
         let update = installation
-            .world
+            .simulation
             .stored
             .operations()
             .all()
@@ -116,14 +120,14 @@ async fn a_cancel_stays_at_the_oldest_etcd_that_a_member_has() {
             ["3.6.17", "3.6.17", "3.7.5"],
         ] {
             let mut installation = Installation::deploy(platform, "").await;
-            installation.apply(upgrade_line(platform)).await;
+            installation.apply(upgrade_settings(platform)).await;
             run_until(&mut installation, stage);
             installation.cancel().await;
-            installation.world.roll_out().unwrap();
+            installation.simulation.roll_out().unwrap();
             installation.restart_scheduler().await;
-            installation.world.roll_out().unwrap();
+            installation.simulation.roll_out().unwrap();
             assert_eq!(
-                versions(&installation),
+                member_versions(&installation),
                 [stage[0]; 3],
                 "{platform:?}: {stage:?}"
             );

@@ -34,7 +34,7 @@ use crate::model::state::Compaction;
 /// A margin in percent of the quota. A compaction is worthwhile only if it brings the data in use
 /// this far below [`COMPACT_FROM_PERCENT`]. After one that was not, at least this much has to be
 /// written before the next.
-const WORTHWHILE_PERCENT: u64 = 5;
+const COMPACTION_MARGIN_PERCENT: u64 = 5;
 
 /// After a client has compacted, the scheduler leaves compaction to that client for this long.
 const CLIENT_COMPACTION_GRACE: Duration = Duration::from_secs(3600);
@@ -45,23 +45,23 @@ const ROUND_BACKOFF: Backoff = Backoff::from_secs(120, 3600);
 
 /// Everything that [`decide`] bases its decision on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Facts {
+pub(super) struct PolicyInputs {
     pub(super) is_enabled: bool,
     /// Whether a compaction, a defragmentation, a restore or the repair of corrupt data is in progress.
     pub(super) is_busy: bool,
-    pub(super) alarm: Option<Alarm>,
+    pub(super) alarm: Option<NoSpaceAlarm>,
     pub(super) has_auto_compaction: bool,
     pub(super) client_compacted_ago: Option<Duration>,
     pub(super) is_backing_off: bool,
     /// `None` if there is no recent reading of the database.
-    pub(super) database: Option<Database>,
+    pub(super) database: Option<DatabaseState>,
     /// The scheduler's last compaction, if it has succeeded.
-    pub(super) last: Option<Compaction>,
+    pub(super) last_compaction: Option<Compaction>,
 }
 
 /// A NOSPACE alarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Alarm {
+pub(super) struct NoSpaceAlarm {
     /// Whether a voter runs an etcd version in which defragmentation can corrupt data, so that only
     /// an operator may start it.
     pub(super) has_unsafe_version: bool,
@@ -76,7 +76,7 @@ pub(super) struct Alarm {
 pub(super) struct FailedRound {
     /// How many automatic rounds have run for this alarm.
     pub(super) count: u32,
-    pub(super) begun_ago: Duration,
+    pub(super) time_since_start: Duration,
     pub(super) has_failed_to_compact: bool,
     pub(super) has_deletions_since: bool,
 }
@@ -84,17 +84,17 @@ pub(super) struct FailedRound {
 /// The size and revision range of the database. Sizes are in bytes, and are those of the member
 /// that is closest to its quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Database {
+pub(super) struct DatabaseState {
     pub(super) quota: u64,
     pub(super) in_use: u64,
     pub(super) growth_per_minute: u64,
-    pub(super) oldest: i64,
-    pub(super) newest: i64,
+    pub(super) oldest_revision: i64,
+    pub(super) newest_revision: i64,
     /// The newest revision that is known to be at least five minutes old.
-    pub(super) newest_aged: i64,
+    pub(super) newest_old_revision: i64,
     /// The last revision that the continuous backup has stored, or `None` if continuous backup is
     /// off.
-    pub(super) recorded: Option<i64>,
+    pub(super) last_backed_up_revision: Option<i64>,
     pub(super) is_restoring_prefix: bool,
 }
 
@@ -106,7 +106,7 @@ pub(super) enum Action {
     FreeSpace,
 }
 
-pub(super) fn decide(inputs: &Facts) -> Option<Action> {
+pub(super) fn decide(inputs: &PolicyInputs) -> Option<Action> {
     if !inputs.is_enabled || inputs.is_busy {
         return None;
     }
@@ -123,41 +123,43 @@ pub(super) fn decide(inputs: &Facts) -> Option<Action> {
     if database.is_restoring_prefix || inputs.is_backing_off {
         return None;
     }
-    if database.in_use < database.share(COMPACT_FROM_PERCENT) {
+    if database.in_use < database.percent_of_quota(COMPACT_FROM_PERCENT) {
         return None;
     }
 
-    let mut oldest = database.oldest;
+    let mut oldest = database.oldest_revision;
     let mut range_start = oldest;
-    if let Some(last) = inputs.last {
+    if let Some(last) = inputs.last_compaction {
         // The reading may predate the scheduler's last compaction.
         oldest = oldest.max(last.revision);
         range_start = oldest;
         let in_use_after_compaction = last.lowest_in_use.unwrap_or(database.in_use);
         if in_use_after_compaction
-            >= database.share(COMPACT_FROM_PERCENT - WORTHWHILE_PERCENT)
+            >= database.percent_of_quota(COMPACT_FROM_PERCENT - COMPACTION_MARGIN_PERCENT)
         {
             let half_of_free_space =
                 database.quota.saturating_sub(in_use_after_compaction) / 2;
-            let required_growth =
-                half_of_free_space.max(database.share(WORTHWHILE_PERCENT));
+            let required_growth = half_of_free_space
+                .max(database.percent_of_quota(COMPACTION_MARGIN_PERCENT));
             if database.in_use < in_use_after_compaction + required_growth {
                 return None;
             }
             range_start = range_start.max(last.next_from);
         }
     }
-    let midpoint_revision = range_start.midpoint(database.newest).min(database.newest);
+    let midpoint_revision = range_start
+        .midpoint(database.newest_revision)
+        .min(database.newest_revision);
     if midpoint_revision <= oldest {
         return None;
     }
 
     let last_unprotected = database
-        .newest_aged
-        .min(database.recorded.unwrap_or(i64::MAX));
+        .newest_old_revision
+        .min(database.last_backed_up_revision.unwrap_or(i64::MAX));
     let older_half = Action::Compact {
         revision: midpoint_revision,
-        next_from: database.newest,
+        next_from: database.newest_revision,
     };
     if midpoint_revision <= last_unprotected {
         return Some(older_half);
@@ -171,7 +173,7 @@ pub(super) fn decide(inputs: &Facts) -> Option<Action> {
     database.is_about_to_fill().then_some(older_half)
 }
 
-fn needs_round(alarm: Alarm) -> bool {
+fn needs_round(alarm: NoSpaceAlarm) -> bool {
     if alarm.fits_quota || alarm.has_unsafe_version {
         return false;
     }
@@ -179,11 +181,11 @@ fn needs_round(alarm: Alarm) -> bool {
         return true;
     };
     let may_free_more = failed.has_deletions_since || failed.has_failed_to_compact;
-    may_free_more && failed.begun_ago >= ROUND_BACKOFF.delay(failed.count)
+    may_free_more && failed.time_since_start >= ROUND_BACKOFF.delay(failed.count)
 }
 
-impl Database {
-    fn share(&self, percent: u64) -> u64 {
+impl DatabaseState {
+    fn percent_of_quota(&self, percent: u64) -> u64 {
         self.quota / 100 * percent
     }
 
@@ -194,7 +196,8 @@ impl Database {
     fn is_about_to_fill(&self) -> bool {
         let minutes = 1 + (self.in_use >> 30);
         let expected = self.in_use + self.growth_per_minute.saturating_mul(minutes);
-        self.growth_per_minute > 0 && expected >= self.share(ROOMY_BELOW_PERCENT)
+        self.growth_per_minute > 0
+            && expected >= self.percent_of_quota(ROOMY_BELOW_PERCENT)
     }
 }
 

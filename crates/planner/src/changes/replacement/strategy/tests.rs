@@ -1,6 +1,6 @@
 use super::*;
 
-const SECONDS: [Option<u64>; 8] = [
+const SEARCH_SECONDS: [Option<u64>; 8] = [
     None,
     Some(0),
     Some(59),
@@ -27,30 +27,30 @@ fn vary<T: Copy, V: Copy>(items: &mut Vec<T>, values: &[V], set: fn(&mut T, V)) 
 
 /// Returns the inputs for a `pod replace` without flags, of a serving voter, when there is no spare
 /// agent.
-fn default_facts(voters: usize) -> Facts {
-    Facts {
+fn default_inputs(voters: usize) -> StrategyInputs {
+    StrategyInputs {
         request: Request {
-            how: ReplaceOptions::default(),
+            options: ReplaceOptions::default(),
             is_by_operator: true,
             has_destination: false,
             health: Health::Serving,
             is_host_excluded: false,
-            voters,
+            voter_count: voters,
             is_voter: true,
         },
         other_agent: OtherAgent::Unavailable,
         own_agent: OwnAgent::Volume,
-        is_host_away: false,
-        can_vacate: true,
-        refusal_may_end: false,
-        searched: None,
+        is_host_unreachable: false,
+        can_free_volume: true,
+        has_temporary_refusal: false,
+        search_duration: None,
     }
 }
 
-fn all_facts() -> Vec<Facts> {
+fn all_inputs() -> Vec<StrategyInputs> {
     use Health::*;
-    use NewPlace::*;
     use OtherAgent::*;
+    use ReplaceLocation::*;
     const BOTH: &[bool] = &[false, true];
     let own_agent_states = [
         OwnAgent::Volume,
@@ -59,14 +59,14 @@ fn all_facts() -> Vec<Facts> {
         OwnAgent::Refused,
     ];
 
-    let mut combinations = vec![default_facts(1), default_facts(3), default_facts(5)];
+    let mut combinations = vec![default_inputs(1), default_inputs(3), default_inputs(5)];
     vary(
         &mut combinations,
         &[Any, InPlace, Elsewhere],
-        |inputs, value| inputs.request.how.place = value,
+        |inputs, value| inputs.request.options.place = value,
     );
     vary(&mut combinations, BOTH, |inputs, value| {
-        inputs.request.how.force = value
+        inputs.request.options.force = value
     });
     vary(&mut combinations, BOTH, |inputs, value| {
         inputs.request.is_by_operator = value
@@ -91,47 +91,51 @@ fn all_facts() -> Vec<Facts> {
         inputs.own_agent = value
     });
     vary(&mut combinations, BOTH, |inputs, value| {
-        inputs.is_host_away = value
+        inputs.is_host_unreachable = value
     });
     vary(&mut combinations, BOTH, |inputs, value| {
-        inputs.can_vacate = value
+        inputs.can_free_volume = value
     });
     vary(&mut combinations, BOTH, |inputs, value| {
-        inputs.refusal_may_end = value
+        inputs.has_temporary_refusal = value
     });
-    vary(&mut combinations, &SECONDS, |inputs, value| {
-        inputs.searched = value.map(Duration::from_secs)
+    vary(&mut combinations, &SEARCH_SECONDS, |inputs, value| {
+        inputs.search_duration = value.map(Duration::from_secs)
     });
     combinations
 }
 
 /// Returns the first guarantee of the manual that `choice` violates, if any. The rules are written
 /// without the helpers of the code under test.
-fn broken_rule(inputs: Facts, choice: Choice) -> Option<&'static str> {
-    let Request { how, health, .. } = inputs.request;
+fn violated_rule(inputs: StrategyInputs, choice: Choice) -> Option<&'static str> {
+    let Request {
+        options: how,
+        health,
+        ..
+    } = inputs.request;
     let strategy = match choice {
         Choice::Use(strategy) => Some(strategy),
         Choice::Wait(_) | Choice::Refuse(_) => None,
     };
-    let is_sole_voter = inputs.request.is_voter && inputs.request.voters == 1;
+    let is_sole_voter = inputs.request.is_voter && inputs.request.voter_count == 1;
     let joins_first = strategy == Some(Strategy::JoinFirst);
     let leaves_first = strategy.is_some() && !joins_first;
     let stays_on_host =
         matches!(strategy, Some(Strategy::InPlace | Strategy::OtherVolume));
     let moves = strategy.is_some() && !stays_on_host;
-    let has_offer =
-        how.place != NewPlace::InPlace && inputs.other_agent == OtherAgent::Offered;
-    let is_allowed =
-        how.place != NewPlace::InPlace && inputs.other_agent == OtherAgent::Allowed;
-    let searched = inputs.searched.unwrap_or_default();
+    let has_offer = how.place != ReplaceLocation::InPlace
+        && inputs.other_agent == OtherAgent::Offered;
+    let is_allowed = how.place != ReplaceLocation::InPlace
+        && inputs.other_agent == OtherAgent::Allowed;
+    let searched = inputs.search_duration.unwrap_or_default();
     let is_serving = health == Health::Serving;
     let must_leave_host = inputs.request.is_by_operator
         && inputs.request.is_host_excluded
         && is_serving
-        && how.place == NewPlace::Any;
+        && how.place == ReplaceLocation::Any;
     let can_reuse_volume = inputs.own_agent == OwnAgent::Volume
-        && inputs.can_vacate
-        && how.place != NewPlace::Elsewhere
+        && inputs.can_free_volume
+        && how.place != ReplaceLocation::Elsewhere
         && health != Health::Uncertain
         && !is_sole_voter
         && !must_leave_host;
@@ -141,11 +145,11 @@ fn broken_rule(inputs: Facts, choice: Choice) -> Option<&'static str> {
             "the only voter never leaves first",
         ),
         (
-            how.place == NewPlace::InPlace && moves,
+            how.place == ReplaceLocation::InPlace && moves,
             "--in-place keeps the agent",
         ),
         (
-            how.place == NewPlace::Elsewhere && stays_on_host,
+            how.place == ReplaceLocation::Elsewhere && stays_on_host,
             "--elsewhere leaves the agent",
         ),
         (
@@ -188,7 +192,7 @@ fn broken_rule(inputs: Facts, choice: Choice) -> Option<&'static str> {
             "only a suitable volume is reused",
         ),
         (
-            stays_on_host && health == Health::Down && !inputs.can_vacate,
+            stays_on_host && health == Health::Down && !inputs.can_free_volume,
             "a host that is lost gets no member",
         ),
         (
@@ -196,7 +200,7 @@ fn broken_rule(inputs: Facts, choice: Choice) -> Option<&'static str> {
             "a replacement ends without a spare agent",
         ),
         (
-            matches!(choice, Choice::Wait(Wait::Offers(limit)) if limit <= searched || limit > PORT_TIMEOUT),
+            matches!(choice, Choice::Wait(Wait::Offers(limit)) if limit <= searched || limit > TEMPORARY_REFUSAL_TIMEOUT),
             "a search ends",
         ),
     ];
@@ -207,16 +211,16 @@ fn broken_rule(inputs: Facts, choice: Choice) -> Option<&'static str> {
 
 #[test]
 fn every_combination_of_facts_keeps_the_rules() {
-    for inputs in all_facts() {
+    for inputs in all_inputs() {
         let choice = choose(inputs);
         assert_eq!(
-            broken_rule(inputs, choice),
+            violated_rule(inputs, choice),
             None,
             "{choice:?} for {inputs:#?}"
         );
-        if inputs.request.voters == 5 {
+        if inputs.request.voter_count == 5 {
             let mut of_three = inputs;
-            of_three.request.voters = 3;
+            of_three.request.voter_count = 3;
             assert_eq!(choose(of_three), choice, "{inputs:#?}");
         }
     }
@@ -226,15 +230,18 @@ fn every_combination_of_facts_keeps_the_rules() {
 /// not use.
 #[test]
 fn an_accepted_request_gets_the_same_choice_from_the_planner() {
-    for inputs in all_facts()
+    for inputs in all_inputs()
         .into_iter()
-        .filter(|inputs| inputs.searched.is_none())
+        .filter(|inputs| inputs.search_duration.is_none())
     {
         let previewed = choose(inputs);
         if !matches!(previewed, Choice::Refuse(_)) {
             let searched = Some(Duration::ZERO);
             assert_eq!(
-                choose(Facts { searched, ..inputs }),
+                choose(StrategyInputs {
+                    search_duration: searched,
+                    ..inputs
+                }),
                 previewed,
                 "{inputs:#?}"
             );
@@ -245,7 +252,7 @@ fn an_accepted_request_gets_the_same_choice_from_the_planner() {
 #[test]
 fn each_choice_has_an_example() {
     use Choice::{Refuse, Use};
-    type Change = fn(&mut Facts);
+    type Change = fn(&mut StrategyInputs);
     let examples: [(Change, Choice); 14] = [
         (|_| {}, Use(Strategy::InPlace)),
         (
@@ -259,7 +266,7 @@ fn each_choice_has_an_example() {
         (
             |inputs| {
                 inputs.other_agent = OtherAgent::Offered;
-                inputs.request.how.force = true;
+                inputs.request.options.force = true;
             },
             Use(Strategy::Evict),
         ),
@@ -267,7 +274,7 @@ fn each_choice_has_an_example() {
             |inputs| {
                 inputs.other_agent = OtherAgent::BeingVacated;
                 inputs.request.health = Health::Down;
-                inputs.is_host_away = true;
+                inputs.is_host_unreachable = true;
             },
             Use(Strategy::TakeOverAgent),
         ),
@@ -286,23 +293,23 @@ fn each_choice_has_an_example() {
         (
             |inputs| {
                 inputs.own_agent = OwnAgent::Refused;
-                inputs.refusal_may_end = true;
+                inputs.has_temporary_refusal = true;
             },
-            Choice::Wait(Wait::Offers(PORT_TIMEOUT)),
+            Choice::Wait(Wait::Offers(TEMPORARY_REFUSAL_TIMEOUT)),
         ),
         (
             |inputs| {
                 inputs.request.health = Health::Down;
-                inputs.can_vacate = false;
+                inputs.can_free_volume = false;
             },
             Choice::Wait(Wait::Agent),
         ),
         (
-            |inputs| inputs.request.voters = 1,
+            |inputs| inputs.request.voter_count = 1,
             Refuse(Refusal::SoleVoter),
         ),
         (
-            |inputs| inputs.request.how.place = NewPlace::Elsewhere,
+            |inputs| inputs.request.options.place = ReplaceLocation::Elsewhere,
             Refuse(Refusal::NoOtherAgent),
         ),
         (
@@ -312,13 +319,13 @@ fn each_choice_has_an_example() {
         (
             |inputs| {
                 inputs.own_agent = OwnAgent::Refused;
-                inputs.searched = Some(SEARCH_TIMEOUT);
+                inputs.search_duration = Some(SEARCH_TIMEOUT);
             },
             Refuse(Refusal::NoCapacity),
         ),
     ];
     for (change, expected) in examples {
-        let mut inputs = default_facts(3);
+        let mut inputs = default_inputs(3);
         change(&mut inputs);
         assert_eq!(choose(inputs), expected, "{inputs:#?}");
     }

@@ -6,8 +6,8 @@ use super::*;
 use crate::model::state::{ReplaceCause, ReplaceOptions, Slots};
 
 const POD: PodIndex = PodIndex(1);
-const OLD: Timestamp = Timestamp(1);
-const NEW: Timestamp = Timestamp(2);
+const OLD_TIME: Timestamp = Timestamp(1);
+const NEW_TIME: Timestamp = Timestamp(2);
 
 /// The expected next state for each input (row) and each of `states()` (column). `-` means that the
 /// input is ignored, and each `*` stands for one timestamp that the transition has updated.
@@ -38,23 +38,23 @@ fn states() -> [Replacement; 8] {
     [
         Replacement::Idle,
         Replacement::GivenUp(String::new()),
-        Replacement::Requested(request(OLD)),
+        Replacement::Requested(request(OLD_TIME)),
         Replacement::MethodChosen(ReplaceMethod::InPlace, None),
-        Replacement::MethodChosen(ReplaceMethod::InPlace, Some(request(OLD))),
-        Replacement::MethodChosen(ReplaceMethod::JoinFirst, Some(request(OLD))),
-        Replacement::HandingOver(request(OLD), OLD),
-        Replacement::Cancelling(request(OLD)),
+        Replacement::MethodChosen(ReplaceMethod::InPlace, Some(request(OLD_TIME))),
+        Replacement::MethodChosen(ReplaceMethod::JoinFirst, Some(request(OLD_TIME))),
+        Replacement::HandingOver(request(OLD_TIME), OLD_TIME),
+        Replacement::Cancelling(request(OLD_TIME)),
     ]
 }
 
 /// Returns one input of each kind. The `match` makes compilation fail if a new kind of input is
 /// missing here.
 fn inputs() -> impl Iterator<Item = ReplaceInput> {
-    std::iter::successors(Some(ReplaceInput::Request(request(NEW))), |input| {
+    std::iter::successors(Some(ReplaceInput::Request(request(NEW_TIME))), |input| {
         Some(match input {
             ReplaceInput::Request(_) => ReplaceInput::Choose(ReplaceMethod::InPlace),
             ReplaceInput::Choose(_) => ReplaceInput::Reconsider,
-            ReplaceInput::Reconsider => ReplaceInput::RestartSearch(NEW),
+            ReplaceInput::Reconsider => ReplaceInput::RestartSearch(NEW_TIME),
             ReplaceInput::RestartSearch(_) => ReplaceInput::MemberLeft,
             ReplaceInput::MemberLeft => ReplaceInput::Promoted,
             ReplaceInput::Promoted => ReplaceInput::Cancel,
@@ -65,28 +65,32 @@ fn inputs() -> impl Iterator<Item = ReplaceInput> {
     })
 }
 
-fn variant(value: &impl std::fmt::Debug) -> String {
+fn variant_name(value: &impl std::fmt::Debug) -> String {
     format!("{value:?}")
         .chars()
         .take_while(char::is_ascii_alphabetic)
         .collect()
 }
 
-fn label(state: &Replacement) -> String {
+fn state_label(state: &Replacement) -> String {
     let name = match state {
         Replacement::MethodChosen(_, None) => "Repair".to_owned(),
-        Replacement::MethodChosen(strategy, Some(_)) => variant(strategy),
+        Replacement::MethodChosen(strategy, Some(_)) => variant_name(strategy),
         Replacement::Idle
         | Replacement::GivenUp(_)
         | Replacement::Requested(_)
         | Replacement::HandingOver(..)
-        | Replacement::Cancelling(_) => variant(state),
+        | Replacement::Cancelling(_) => variant_name(state),
     };
-    name + &"*".repeat(format!("{state:?}").matches(&format!("{NEW:?}")).count())
+    name + &"*".repeat(
+        format!("{state:?}")
+            .matches(&format!("{NEW_TIME:?}"))
+            .count(),
+    )
 }
 
 /// Builds the slots of a pod whose oldest slot has the replacement state `state`.
-fn pod_in(state: &Replacement) -> Slots {
+fn slots_in_state(state: &Replacement) -> Slots {
     let mut slots = Slots::default();
     slots.insert(POD, Slot::default());
     slots.insert(
@@ -103,15 +107,15 @@ fn pod_in(state: &Replacement) -> Slots {
 /// does not apply.
 fn transitions(state: &Replacement) -> Vec<(String, Option<Replacement>)> {
     let mut results: Vec<_> = inputs()
-        .map(|input| (variant(&input), state.next(input)))
+        .map(|input| (variant_name(&input), state.next(input)))
         .collect();
 
-    let (mut added, mut removed) = (pod_in(state), pod_in(state));
-    added.add_successor(POD, NEW);
+    let (mut added, mut removed) = (slots_in_state(state), slots_in_state(state));
+    added.add_successor(POD, NEW_TIME);
     removed.remove_successor(POD);
     for (input, slots) in [("SlotAdded", added), ("SlotRemoved", removed)] {
         let oldest = slots.values().next_back().unwrap();
-        let next = (slots != pod_in(state)).then(|| oldest.replacement.clone());
+        let next = (slots != slots_in_state(state)).then(|| oldest.replacement.clone());
         results.push((input.to_owned(), next));
     }
     results
@@ -119,12 +123,12 @@ fn transitions(state: &Replacement) -> Vec<(String, Option<Replacement>)> {
 
 #[test]
 fn a_slot_keeps_its_id_when_it_is_renamed() {
-    let mut slots = pod_in(&Replacement::MethodChosen(
+    let mut slots = slots_in_state(&Replacement::MethodChosen(
         ReplaceMethod::JoinFirst,
-        Some(request(OLD)),
+        Some(request(OLD_TIME)),
     ));
     let old = slots[POD.slot()].id();
-    slots.add_successor(POD, NEW);
+    slots.add_successor(POD, NEW_TIME);
     let new = slots[POD.slot()].id();
     assert_eq!(slots.name_of(old), Some(SlotName::Leaving(POD)));
 
@@ -135,12 +139,12 @@ fn a_slot_keeps_its_id_when_it_is_renamed() {
 
 #[test]
 fn every_state_and_input() {
-    let mut rows = vec![Vec::from_iter(states().iter().map(label))];
+    let mut rows = vec![Vec::from_iter(states().iter().map(state_label))];
     let columns = states().map(|state| transitions(&state));
     for (row, (input, _)) in columns[0].iter().enumerate() {
         let cells = columns
             .iter()
-            .map(|column| column[row].1.as_ref().map_or("-".to_owned(), label));
+            .map(|column| column[row].1.as_ref().map_or("-".to_owned(), state_label));
         rows.push([input.clone()].into_iter().chain(cells).collect());
     }
     let expected = TABLE
@@ -167,9 +171,9 @@ fn the_diagram_has_exactly_the_transitions() {
     let mut actual = BTreeSet::new();
     for state in states() {
         for (input, next) in transitions(&state) {
-            let next = next.map(|next| variant(&next));
-            if let Some(next) = next.filter(|next| *next != variant(&state)) {
-                actual.insert(format!("{} --> {next} : {input}", variant(&state)));
+            let next = next.map(|next| variant_name(&next));
+            if let Some(next) = next.filter(|next| *next != variant_name(&state)) {
+                actual.insert(format!("{} --> {next} : {input}", variant_name(&state)));
             }
         }
     }

@@ -8,7 +8,7 @@ use crate::model::state::Lifecycle;
 
 const CLUSTER: ClusterId = ClusterId(7);
 
-fn cluster(cluster_id: ClusterId) -> Incarnation {
+fn incarnation(cluster_id: ClusterId) -> Incarnation {
     Incarnation {
         token: ClusterToken("token".into()),
         cluster_id,
@@ -17,7 +17,7 @@ fn cluster(cluster_id: ClusterId) -> Incarnation {
     }
 }
 
-fn backup() -> RestoreSource {
+fn backup_source() -> RestoreSource {
     RestoreSource::Backup {
         id: "1".into(),
         path: "/1".into(),
@@ -26,7 +26,7 @@ fn backup() -> RestoreSource {
     }
 }
 
-fn member() -> MemberData {
+fn member_data() -> MemberData {
     MemberData {
         slot: SlotId::default(),
         identity: SupersededIdentity {
@@ -44,7 +44,9 @@ fn inputs(state: &Cluster) -> [ClusterInput; 19] {
     let request =
         || RestoreRequest::new(Initiator::Operator("alice".into()), Timestamp(1));
     [
-        Input::Bootstrap(cluster(ClusterId(CLUSTER.0 + u64::from(state.restores)))),
+        Input::Bootstrap(incarnation(ClusterId(
+            CLUSTER.0 + u64::from(state.restores),
+        ))),
         Input::Quorum,
         Input::Abandon(why()),
         Input::AllStopped,
@@ -52,17 +54,17 @@ fn inputs(state: &Cluster) -> [ClusterInput; 19] {
         Input::Select(CLUSTER),
         Input::MembersNamed(CLUSTER, Timestamp(2)),
         Input::RequestRestore("latest".into(), request()),
-        Input::RequestReseed(SlotName::of(0), member(), request()),
-        Input::SourceChecked(backup()),
+        Input::RequestReseed(SlotName::of(0), member_data(), request()),
+        Input::SourceChecked(backup_source()),
         Input::SourceRejected(why()),
         Input::CheckAgain,
         Input::Fail(why()),
         Input::StopMembers,
-        Input::ChangeSource(member()),
+        Input::ChangeSource(member_data()),
         Input::AllJoined,
         Input::Cancel,
         Input::Resume(why()),
-        Input::RollBack(member(), why()),
+        Input::RollBack(member_data(), why()),
     ]
 }
 
@@ -89,7 +91,7 @@ fn label(cluster: &Cluster) -> String {
     format!("Staging({current}, {source})")
 }
 
-fn name(value: &impl std::fmt::Debug) -> String {
+fn variant_name(value: &impl std::fmt::Debug) -> String {
     let text = format!("{value:?}");
     text.split('(').next().unwrap().to_owned()
 }
@@ -98,13 +100,13 @@ fn name(value: &impl std::fmt::Debug) -> String {
 ///
 /// Also asserts that each state survives a JSON round trip, and that a rejected input changes
 /// nothing.
-fn explore() -> BTreeSet<(String, String, String)> {
+fn reachable_transitions() -> BTreeSet<(String, String, String)> {
     let mut transitions = BTreeSet::new();
     let mut visited = BTreeSet::new();
     let mut queue = vec![Cluster::default()];
     while let Some(state) = queue.pop() {
         for input in inputs(&state) {
-            let input_name = name(&input);
+            let input_name = variant_name(&input);
             let mut next = state.clone();
             if !next.apply(input) {
                 assert_eq!(next, state, "{input_name}");
@@ -132,7 +134,7 @@ fn explore() -> BTreeSet<(String, String, String)> {
 #[test]
 fn every_state_and_input() {
     let (mut table, mut last_state) = (String::new(), String::new());
-    for (state, input, next) in explore() {
+    for (state, input, next) in reachable_transitions() {
         if state != last_state {
             writeln!(table, "{state}").unwrap();
             last_state = state;
@@ -146,19 +148,22 @@ fn every_state_and_input() {
 fn a_reseed_stays_a_reseed_if_a_later_restore_fails_its_check() {
     let request =
         || RestoreRequest::new(Initiator::Operator("alice".into()), Timestamp(1));
-    let mut state = Cluster::formed(cluster(CLUSTER));
+    let mut state = Cluster::formed(incarnation(CLUSTER));
     for input in [
-        ClusterInput::RequestReseed(SlotName::of(0), member(), request()),
+        ClusterInput::RequestReseed(SlotName::of(0), member_data(), request()),
         ClusterInput::StopMembers,
         ClusterInput::AllStopped,
         ClusterInput::RequestRestore("latest".into(), request()),
         ClusterInput::SourceRejected("it is damaged".into()),
     ] {
-        let input_name = name(&input);
+        let input_name = variant_name(&input);
         assert!(state.apply(input), "{input_name}");
     }
     let restore = state.restore().unwrap();
-    assert_eq!(restore.source(), Some(&RestoreSource::Reseed(member())));
+    assert_eq!(
+        restore.source(),
+        Some(&RestoreSource::Reseed(member_data()))
+    );
     assert_eq!(
         restore.error.as_deref(),
         Some("latest was not restored: it is damaged")
@@ -178,7 +183,7 @@ fn the_diagram_has_exactly_the_transitions() {
     }
     // The diagram omits transitions between substates of the same lifecycle.
     let mut actual = BTreeSet::new();
-    for (state, input, next) in explore() {
+    for (state, input, next) in reachable_transitions() {
         let [state, next] =
             [state, next].map(|text| text.split('(').next().unwrap().to_owned());
         if state != next {

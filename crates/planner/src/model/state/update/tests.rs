@@ -12,7 +12,7 @@ struct TestPermit;
 
 impl UpdatePermit for TestPermit {}
 
-const STATES: [UpdateStage; 6] = [
+const STAGES: [UpdateStage; 6] = [
     UpdateStage::Idle,
     UpdateStage::Restarting,
     UpdateStage::Moving,
@@ -57,11 +57,11 @@ fn launch_config(stop_grace_ms: u64) -> LaunchConfig {
     }
 }
 
-fn restart(launch_config: LaunchConfig) -> UpdateInput<'static> {
+fn restart_input(launch_config: LaunchConfig) -> UpdateInput<'static> {
     UpdateInput::Restart(
         &TestPermit,
         Box::new(UpdateRestart {
-            at: Timestamp(1),
+            started_at: Timestamp(1),
             launch_config,
             previous_needs: None,
         }),
@@ -70,7 +70,7 @@ fn restart(launch_config: LaunchConfig) -> UpdateInput<'static> {
 
 fn inputs() -> [UpdateInput<'static>; 10] {
     [
-        restart(launch_config(3)),
+        restart_input(launch_config(3)),
         UpdateInput::Move(&TestPermit, Timestamp(2)),
         UpdateInput::ResetTimeout(Timestamp(2)),
         UpdateInput::Withdraw,
@@ -83,14 +83,14 @@ fn inputs() -> [UpdateInput<'static>; 10] {
     ]
 }
 
-fn name(input: &UpdateInput<'_>) -> String {
+fn variant_name(input: &UpdateInput<'_>) -> String {
     format!("{input:?}")
         .chars()
         .take_while(char::is_ascii_alphabetic)
         .collect()
 }
 
-fn launch(slot: &mut Slot) {
+fn launch_member(slot: &mut Slot) {
     slot.generation = PodGeneration(slot.generation.0 + 1);
     slot.launch = Some(Launch {
         task_id: TaskId("task".into()),
@@ -111,7 +111,7 @@ fn launch(slot: &mut Slot) {
 
 /// Returns the slot of a voter in the given stage of an update from `launch_config(1)` to
 /// `launch_config(2)`.
-fn slot_in(state: UpdateStage) -> Slot {
+fn slot_in_stage(state: UpdateStage) -> Slot {
     let (mut slot, input) = match state {
         UpdateStage::Idle => {
             let voter = EnrolledMember {
@@ -127,26 +127,27 @@ fn slot_in(state: UpdateStage) -> Slot {
             slot.launch_config = Some(launch_config(1));
             (slot, None)
         }
-        UpdateStage::Restarting => {
-            (slot_in(UpdateStage::Idle), Some(restart(launch_config(2))))
-        }
+        UpdateStage::Restarting => (
+            slot_in_stage(UpdateStage::Idle),
+            Some(restart_input(launch_config(2))),
+        ),
         UpdateStage::Moving => (
-            slot_in(UpdateStage::Idle),
+            slot_in_stage(UpdateStage::Idle),
             Some(UpdateInput::Move(&TestPermit, Timestamp(1))),
         ),
-        UpdateStage::Observing => (slot_in(UpdateStage::Restarting), None),
+        UpdateStage::Observing => (slot_in_stage(UpdateStage::Restarting), None),
         UpdateStage::RolledBack => (
-            slot_in(UpdateStage::Observing),
+            slot_in_stage(UpdateStage::Observing),
             Some(UpdateInput::RollBack("first".into())),
         ),
         UpdateStage::Halted => (
-            slot_in(UpdateStage::Observing),
+            slot_in_stage(UpdateStage::Observing),
             Some(UpdateInput::Halt("first".into())),
         ),
     };
     match input {
         Some(input) => assert!(slot.apply_update(&target(), input)),
-        None => launch(&mut slot),
+        None => launch_member(&mut slot),
     }
     assert_eq!(slot.update_stage(&target()), state);
     slot
@@ -154,13 +155,13 @@ fn slot_in(state: UpdateStage) -> Slot {
 
 #[test]
 fn every_state_and_input() {
-    let mut rows = vec![STATES.map(|state| format!("{state:?}")).to_vec()];
+    let mut rows = vec![STAGES.map(|state| format!("{state:?}")).to_vec()];
     for (row, input) in inputs().iter().enumerate() {
-        let cells = STATES.map(|stage| {
+        let cells = STAGES.map(|stage| {
             let next = transition(stage, inputs().into_iter().nth(row).unwrap());
             next.map_or("-".to_owned(), |next| format!("{next:?}"))
         });
-        rows.push([name(input)].into_iter().chain(cells).collect());
+        rows.push([variant_name(input)].into_iter().chain(cells).collect());
     }
     let expected = TABLE
         .trim()
@@ -171,19 +172,19 @@ fn every_state_and_input() {
 
 /// Returns the stage that `input` leads to from `stage`, or `None` if the input is ignored.
 fn transition(stage: UpdateStage, input: UpdateInput<'_>) -> Option<UpdateStage> {
-    let mut slot = slot_in(stage);
+    let mut slot = slot_in_stage(stage);
     if slot.apply_update(&target(), input) {
         return Some(slot.update_stage(&target()));
     }
-    assert_eq!(slot, slot_in(stage));
+    assert_eq!(slot, slot_in_stage(stage));
     None
 }
 
 #[test]
 fn a_rollback_skips_a_configuration_that_has_not_proved_healthy() {
-    let mut slot = slot_in(UpdateStage::Observing);
-    slot.apply_update(&target(), restart(launch_config(3)));
-    launch(&mut slot);
+    let mut slot = slot_in_stage(UpdateStage::Observing);
+    slot.apply_update(&target(), restart_input(launch_config(3)));
+    launch_member(&mut slot);
     slot.apply_update(&target(), UpdateInput::RollBack(String::new()));
     assert_eq!(slot.launch_config, Some(launch_config(1)));
     assert_eq!(slot.update_stage(&TargetId("t3".into())), UpdateStage::Idle);
@@ -204,9 +205,9 @@ fn the_diagram_has_exactly_the_transitions() {
         documented.extend(inputs.map(|input| format!("{arrow} : {input}")));
     }
     let mut actual = BTreeSet::new();
-    for state in STATES {
+    for state in STAGES {
         for input in inputs() {
-            let name = name(&input);
+            let name = variant_name(&input);
             if let Some(next) = transition(state, input).filter(|next| *next != state) {
                 actual.insert(format!("{state:?} --> {next:?} : {name}"));
             }

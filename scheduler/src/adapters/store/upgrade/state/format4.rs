@@ -14,7 +14,7 @@ pub(super) type Fields = Map<String, Value>;
 
 /// The offset for the key of a member that is being replaced: it was stored under its pod's number
 /// plus this value.
-pub(super) const LEAVING: u16 = 10_000;
+pub(super) const LEAVING_KEY_OFFSET: u16 = 10_000;
 
 #[derive(Deserialize)]
 pub(super) struct OldState {
@@ -184,7 +184,7 @@ pub(super) struct OldUpdateFailure {
 
 /// The beginning of the stored error message of an update that failed because no agent was found
 /// for the new member.
-pub(super) const NO_AGENT: &str = "no agent can hold the new member";
+pub(super) const NO_AGENT_MESSAGE: &str = "no agent can hold the new member";
 
 #[derive(Deserialize)]
 pub(super) enum Membership {

@@ -22,7 +22,7 @@ pub(crate) type Targets = BTreeMap<String, Target>;
 
 /// The parts of the current state that release 1.7.0 kept in separate entries of the state store.
 #[derive(Default)]
-pub(crate) struct Entries {
+pub(crate) struct SeparateEntries {
     pub(crate) previous_targets: PreviousTargets,
     pub(crate) retained_volumes: Vec<SaveResult>,
 }
@@ -31,13 +31,13 @@ pub(crate) struct Entries {
 /// service.
 pub(crate) fn convert(
     stored: &Value,
-    entries: Entries,
+    entries: SeparateEntries,
     targets: &Targets,
     role: Option<&str>,
 ) -> serde_json::Result<PersistedState> {
     let mut old_state = OldState::deserialize(stored)?;
     repairs::apply(&mut old_state, targets, role)?;
-    let sources = volumes::Sources {
+    let sources = volumes::VolumeSources {
         replaced: &old_state.replaced,
         unread: old_state.unread_volumes,
         faults: old_state.volume_faults,
@@ -53,7 +53,7 @@ pub(crate) fn convert(
             "restores": old_state.restores,
         },
         "slots": slots::convert(old_state.pods, &sources),
-        "left_volumes": old_state.abandoned.into_iter().map(|former| sources.left(former)).collect::<Value>(),
+        "left_volumes": old_state.abandoned.into_iter().map(|former| sources.convert_left_volume(former)).collect::<Value>(),
         "replaced": old_state.replaced.iter().map(volumes::replaced_cluster).collect::<Value>(),
         "staging": old_state.staging.map(|it| merge(it.unchanged, json!({"initial_members": it.founders}))),
     });

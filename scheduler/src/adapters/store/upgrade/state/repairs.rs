@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::Targets;
 use super::format4::{
-    Cluster, Enrolled, LEAVING, Membership, OldReplacement, OldSlot, OldState,
+    Cluster, Enrolled, LEAVING_KEY_OFFSET, Membership, OldReplacement, OldSlot, OldState,
 };
 
 pub(super) fn apply(
@@ -16,7 +16,7 @@ pub(super) fn apply(
     role: Option<&str>,
 ) -> serde_json::Result<()> {
     for (number, old_slot) in &mut old_state.pods {
-        convert_format_1(old_slot, *number >= LEAVING)?;
+        convert_format_1(old_slot, *number >= LEAVING_KEY_OFFSET)?;
         add_launch_config(old_slot, targets)?;
     }
     add_roles_and_networks(old_state, targets, role);

@@ -5,13 +5,16 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use super::format4::{
-    INITIATORS, LEAVING, Membership, NO_AGENT, OldReplacement, OldSlot, OldUpdateFailure,
-    REPLACE_CAUSES, Updating,
+    INITIATORS, LEAVING_KEY_OFFSET, Membership, NO_AGENT_MESSAGE, OldReplacement,
+    OldSlot, OldUpdateFailure, REPLACE_CAUSES, Updating,
 };
 use super::merge;
-use super::volumes::Sources;
+use super::volumes::VolumeSources;
 
-pub(super) fn convert(old_slots: BTreeMap<u16, OldSlot>, volumes: &Sources<'_>) -> Value {
+pub(super) fn convert(
+    old_slots: BTreeMap<u16, OldSlot>,
+    volumes: &VolumeSources<'_>,
+) -> Value {
     // Converted slots use their old `u16` key as their serial number, and a restore may still refer
     // to a slot that is gone. New serials therefore start above every possible key.
     let last_serial = u16::MAX;
@@ -19,14 +22,14 @@ pub(super) fn convert(old_slots: BTreeMap<u16, OldSlot>, volumes: &Sources<'_>) 
     // The keys are sorted, so a pod's current slot comes before the slot of its leaving member.
     for (number, old_slot) in old_slots {
         let (key, slot) = (
-            (number % LEAVING).to_string(),
-            slot(number, old_slot, volumes),
+            (number % LEAVING_KEY_OFFSET).to_string(),
+            convert_slot(number, old_slot, volumes),
         );
         let pod = match pods.remove(&key) {
             Some(current) => {
                 json!({"HandingOver": {"old": slot, "new": current["Single"]}})
             }
-            None if number >= LEAVING => json!({"Leaving": slot}),
+            None if number >= LEAVING_KEY_OFFSET => json!({"Leaving": slot}),
             None => json!({"Single": slot}),
         };
         pods.insert(key, pod);
@@ -36,17 +39,17 @@ pub(super) fn convert(old_slots: BTreeMap<u16, OldSlot>, volumes: &Sources<'_>) 
 
 /// Returns the `SlotId`, as JSON, of the slot that was stored under the key `number`.
 pub(super) fn slot_id(number: u16) -> Value {
-    json!({"pod": number % LEAVING, "serial": number})
+    json!({"pod": number % LEAVING_KEY_OFFSET, "serial": number})
 }
 
-pub(super) fn initiator(by: &str) -> Value {
+pub(super) fn convert_initiator(by: &str) -> Value {
     match INITIATORS.iter().find(|(text, _)| *text == by) {
         Some((_, variant)) => json!(variant),
         None => json!({"Operator": by}),
     }
 }
 
-fn slot(number: u16, old_slot: OldSlot, volumes: &Sources<'_>) -> Value {
+fn convert_slot(number: u16, old_slot: OldSlot, volumes: &VolumeSources<'_>) -> Value {
     let notes = json!({
         "was_used": old_slot.place_was_used,
         "host_gone": old_slot.host_gone,
@@ -60,23 +63,23 @@ fn slot(number: u16, old_slot: OldSlot, volumes: &Sources<'_>) -> Value {
     };
     let changed = json!({
         "id": slot_id(number),
-        "volume": old_slot.placement.map(|placement| volumes.in_slot(number % LEAVING, placement, notes)),
+        "volume": old_slot.placement.map(|placement| volumes.convert_slot_volume(number % LEAVING_KEY_OFFSET, placement, notes)),
         "deployed": old_slot.deployed,
-        "membership": membership(old_slot.membership),
+        "membership": convert_membership(old_slot.membership),
         "superseded": old_slot.superseded,
         "reached": old_slot.reached,
         "launch": old_slot.launch,
         "launch_config": old_slot.recipe,
         "restart": old_slot.restart_asked.then_some(restart),
-        "paused": old_slot.paused.map(|it| json!({"by": initiator(&it.by), "since": it.since})),
-        "replacement": replacement(old_slot.duty),
-        "update": old_slot.updating.map_or(json!("Idle"), update),
-        "update_failure": old_slot.kept_back.map(update_failure),
+        "paused": old_slot.paused.map(|it| json!({"by": convert_initiator(&it.by), "since": it.since})),
+        "replacement": convert_replacement(old_slot.duty),
+        "update": old_slot.updating.map_or(json!("Idle"), convert_update),
+        "update_failure": old_slot.kept_back.map(convert_update_failure),
     });
     merge(old_slot.unchanged, changed)
 }
 
-fn membership(membership: Membership) -> Value {
+fn convert_membership(membership: Membership) -> Value {
     match membership {
         Membership::Absent => json!("Absent"),
         Membership::Founder(member) => json!({"InitialMember": member}),
@@ -97,7 +100,7 @@ fn membership(membership: Membership) -> Value {
     }
 }
 
-fn replacement(old: OldReplacement) -> Value {
+fn convert_replacement(old: OldReplacement) -> Value {
     match old {
         OldReplacement::Serve => json!("Idle"),
         OldReplacement::ServeOn(why) => json!({"GivenUp": why}),
@@ -112,7 +115,7 @@ fn replacement(old: OldReplacement) -> Value {
     }
 }
 
-fn update(updating: Updating) -> Value {
+fn convert_update(updating: Updating) -> Value {
     let variant = if updating.moves {
         "Moving"
     } else {
@@ -126,10 +129,10 @@ fn update(updating: Updating) -> Value {
     }})
 }
 
-fn update_failure(failure: OldUpdateFailure) -> Value {
+fn convert_update_failure(failure: OldUpdateFailure) -> Value {
     json!({
         "target": failure.target,
-        "cause": if failure.why.starts_with(NO_AGENT) { "NoAgent" } else { "Configuration" },
+        "cause": if failure.why.starts_with(NO_AGENT_MESSAGE) { "NoAgent" } else { "Configuration" },
         "why": failure.why,
         "outcome": if failure.went_back { "RolledBack" } else { "Halted" },
     })

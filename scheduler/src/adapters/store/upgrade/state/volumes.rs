@@ -40,16 +40,21 @@ struct Backup {
 }
 
 /// The information about volumes that the old formats stored outside their reservations.
-pub(super) struct Sources<'a> {
+pub(super) struct VolumeSources<'a> {
     pub(super) replaced: &'a [Replaced],
     pub(super) unread: BTreeSet<String>,
     pub(super) faults: BTreeMap<String, Value>,
     pub(super) saves: Vec<SaveResult>,
 }
 
-impl Sources<'_> {
-    pub(super) fn in_slot(&self, pod: u16, placement: Fields, notes: Value) -> Value {
-        let id = reservation(&placement);
+impl VolumeSources<'_> {
+    pub(super) fn convert_slot_volume(
+        &self,
+        pod: u16,
+        placement: Fields,
+        notes: Value,
+    ) -> Value {
+        let id = reservation_id_of(&placement);
         let listing = if self.unread.contains(&id) {
             "Unread"
         } else {
@@ -77,9 +82,9 @@ impl Sources<'_> {
         })
     }
 
-    pub(super) fn left(&self, former: Abandoned) -> Value {
-        let id = reservation(&former.placement);
-        let contents = self.contents_of_left(&id, &former);
+    pub(super) fn convert_left_volume(&self, former: Abandoned) -> Value {
+        let id = reservation_id_of(&former.placement);
+        let contents = self.left_volume_contents(&id, &former);
         let departure = json!({
             "since": former.since,
             "why": former.why,
@@ -102,7 +107,7 @@ impl Sources<'_> {
         })
     }
 
-    fn contents_of_left(&self, id: &str, former: &Abandoned) -> Value {
+    fn left_volume_contents(&self, id: &str, former: &Abandoned) -> Value {
         let (released, unsaved): (Vec<_>, Vec<_>) = self
             .copies(id)
             .partition(|(cluster, copy)| is_released(cluster, copy));
@@ -140,12 +145,12 @@ impl Sources<'_> {
     }
 }
 
-fn reservation(placement: &Fields) -> String {
+fn reservation_id_of(placement: &Fields) -> String {
     let id = placement.get("reservation_id").and_then(Value::as_str);
     id.unwrap_or_default().to_owned()
 }
 
-fn found(cluster: &Replaced, copy: &ReplacedCopy) -> Option<KeptData> {
+fn reported_data(cluster: &Replaced, copy: &ReplacedCopy) -> Option<KeptData> {
     let (member_id, log_end): (MemberId, LogPosition) = copy.found?;
     let owner = SupersededIdentity {
         cluster_id: cluster.cluster_id,
@@ -159,27 +164,27 @@ fn found(cluster: &Replaced, copy: &ReplacedCopy) -> Option<KeptData> {
 }
 
 fn is_released(cluster: &Replaced, copy: &ReplacedCopy) -> bool {
-    let Some(kept) = found(cluster, copy) else {
+    let Some(kept) = reported_data(cluster, copy) else {
         return false;
     };
     cluster.releases.iter().any(|release| match release {
         Release::Through(id, end) => {
             *id == cluster.cluster_id
                 && !kept.lacks_wal
-                && rank(&kept.log_end) <= rank(end)
+                && position_key(&kept.log_end) <= position_key(end)
         }
         Release::Copy(released) => *released == kept,
     })
 }
 
-fn rank(end: &LogPosition) -> (u64, u64) {
+fn position_key(end: &LogPosition) -> (u64, u64) {
     (end.term, end.index)
 }
 
 fn convert_copy(cluster: &Replaced, copy: &ReplacedCopy, custody: &str) -> Value {
     json!({
         "cluster_id": cluster.cluster_id,
-        "found": found(cluster, copy),
+        "found": reported_data(cluster, copy),
         "custody": custody,
         "origin": {"is_voter": copy.is_voter, "reached": copy.reached, "is_corrupt": copy.is_corrupt, "is_expendable": copy.is_expendable},
     })
@@ -212,8 +217,8 @@ pub(super) fn replaced_cluster(cluster: &Replaced) -> Value {
         "cluster_id": cluster.cluster_id,
         "replaced_by": cluster.replaced_by,
         "read_quorum": cluster.read_quorum,
-        "secured": ends.into_iter().max_by_key(rank),
-        "successor": complete_logs.into_iter().max_by_key(rank).map(|end| (end, "Voters")),
+        "secured": ends.into_iter().max_by_key(position_key),
+        "successor": complete_logs.into_iter().max_by_key(position_key).map(|end| (end, "Voters")),
         "skips_left_volumes": false,
         "failures": cluster.failures,
     })

@@ -20,13 +20,16 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         facts.slow_disks.push((SlotName::of(0), 900))
     }),
     (Code::SharedRole, |facts| {
-        facts.role.neighbours.insert("1".into(), "kafka".into());
+        facts
+            .role
+            .other_frameworks
+            .insert("1".into(), "kafka".into());
     }),
     (Code::RoleQuota, |facts| {
         facts.role.headroom.push(Headroom {
             role: "team".into(),
             resource: "cpus".into(),
-            left: 0.0,
+            unused: 0.0,
         })
     }),
     (Code::CaUnusable, |facts| {
@@ -42,17 +45,17 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         facts.access.is_state_world_writable = true
     }),
     (Code::StandbyNotValidated, |facts| {
-        facts.standbys.push(standby(None, &[]))
+        facts.standbys.push(standby_facts(None, &[]))
     }),
     (Code::StandbyDiffers, |facts| {
-        facts.standbys.push(standby(Some("9.0.0"), &[]))
+        facts.standbys.push(standby_facts(Some("9.0.0"), &[]))
     }),
     (Code::StandbyNotReady, |facts| {
-        facts.standbys.push(standby(None, &["no key"]))
+        facts.standbys.push(standby_facts(None, &["no key"]))
     }),
     (Code::SecretsDiffer, |facts| {
         facts.standbys.push(StandbyFacts {
-            other_secrets: vec!["scheduler.token_file".into()],
+            differing_secrets: vec!["scheduler.token_file".into()],
             ..StandbyFacts::default()
         });
     }),
@@ -60,14 +63,14 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         facts.rebuild.copy_failure = Some("no answer".into())
     }),
     (Code::KeptFilesOutdated, |facts| {
-        facts.rebuild.has_key = true;
+        facts.rebuild.has_encryption_key = true;
         facts
             .rebuild
             .changed_files
             .push("scheduler.token_file".into());
     }),
     (Code::UnencryptedBackups, |facts| {
-        facts.backups.unencrypted = Some("one".into())
+        facts.backups.unencrypted_warning = Some("one".into())
     }),
     (Code::BackupsFail, |facts| {
         facts.backups.warnings.push(classify(&Warning::Late(9)))
@@ -119,7 +122,10 @@ fn model_with_sdk_label() -> Model {
 fn a_shared_role_is_reported_only_for_members_with_the_sdks_label() {
     let shared_role = |model: &Model| {
         let conditions = conditions_of(model, |facts| {
-            facts.role.neighbours.insert("1".into(), "kafka".into());
+            facts
+                .role
+                .other_frameworks
+                .insert("1".into(), "kafka".into());
         });
         conditions
             .into_iter()
@@ -147,7 +153,7 @@ fn conditions_of(model: &Model, trigger: Trigger) -> Vec<Condition> {
     samples::conditions(model, facts)
 }
 
-fn standby(version: Option<&str>, problems: &[&str]) -> StandbyFacts {
+fn standby_facts(version: Option<&str>, problems: &[&str]) -> StandbyFacts {
     StandbyFacts {
         version: version.map(str::to_owned),
         problems: problems.iter().map(ToString::to_string).collect(),

@@ -20,30 +20,30 @@ use etcd_planner::model::observation::Observation;
 
 /// The condition codes that occur in the planner's simulation, one per line. A simulation test
 /// keeps the file up to date.
-const SIMULATED: &str =
+const SIMULATED_CODES: &str =
     include_str!("../../../../../../crates/planner/tests/simulation/codes.txt");
 
 #[test]
 fn every_code_has_a_trigger() {
-    let mut covered_codes = BTreeSet::from_iter(SIMULATED.lines().map(Code::named));
+    let mut covered_codes = BTreeSet::from_iter(SIMULATED_CODES.lines().map(Code::named));
     // Some codes need no trigger, since the default options already fail some of the `doctor`
     // checks.
     covered_codes.extend(codes(&scheduler::conditions_after(|_| {})));
 
     let failures = [
-        check(
+        run_triggers(
             model::TRIGGERS,
             |_| {},
             model::conditions_after,
             &mut covered_codes,
         ),
-        check(
+        run_triggers(
             scheduler::TRIGGERS,
             |_| {},
             scheduler::conditions_after,
             &mut covered_codes,
         ),
-        check(
+        run_triggers(
             facts::TRIGGERS,
             |_| {},
             facts::conditions_after,
@@ -63,7 +63,7 @@ fn every_code_has_a_trigger() {
 
 /// Runs each trigger, and adds its code to `covered_codes` if the code appears. Returns an error
 /// message for each trigger that does not cause its code.
-fn check<Trigger: Copy>(
+fn run_triggers<Trigger: Copy>(
     rows: &[(Code, Trigger)],
     no_change: Trigger,
     conditions_after: fn(Trigger) -> Vec<Condition>,
@@ -88,7 +88,7 @@ fn codes(conditions: &[Condition]) -> BTreeSet<Code> {
 
 /// Returns a model whose members have not answered the scheduler's probes for a minute, although
 /// their tasks are running.
-pub(super) fn silent_members() -> etcd_planner::Model {
+pub(super) fn model_with_silent_members() -> etcd_planner::Model {
     let mut scenario = scenario::Scenario::healthy();
     for _ in 0..60 {
         scenario.advance(1);

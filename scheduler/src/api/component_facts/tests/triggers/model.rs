@@ -8,7 +8,7 @@ use etcd_launch::health::Diagnostics;
 use etcd_launch::{
     ClusterId, EtcdSigns, LogPosition, OpenFiles, Refusal, SlotName, TlsStage,
 };
-use etcd_planner::model::adoption::{FoundTask, NotAdopted};
+use etcd_planner::model::adoption::{AdoptionRefusal, FoundTask};
 use etcd_planner::model::command::Command;
 use etcd_planner::model::effect::{Effect, OfferOperation};
 use etcd_planner::model::evidence::{AuthState, ClientCheckError};
@@ -42,15 +42,15 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     (Code::MasterSilent, |scenario| scenario.advance(21)),
     (Code::ExecutorSilent, |scenario| {
         scenario.advance(31);
-        scenario.answer(&PODS, |_| {});
+        scenario.repeat_probe_answers(&PODS, |_| {});
         scenario.apply(Event::MasterHeard);
     }),
     (Code::ClientCheckFailed, |scenario| {
         scenario.advance(16);
-        scenario.answer(&PODS, |_| {});
+        scenario.repeat_probe_answers(&PODS, |_| {});
     }),
     (Code::MemberListDisputed, |scenario| {
-        scenario.answer(&[POD], |answer| {
+        scenario.repeat_probe_answers(&[POD], |answer| {
             answer
                 .members
                 .retain(|member| member.member_id == samples::member_id(POD.pod().0));
@@ -70,7 +70,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     }),
     (Code::Flapping, |scenario| {
         for term in 100..105 {
-            scenario.answer(&PODS, |answer| answer.raft_term = term);
+            scenario.repeat_probe_answers(&PODS, |answer| answer.raft_term = term);
         }
     }),
     (Code::ClockSkew, |scenario| {
@@ -89,7 +89,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         (1..=3).for_each(|crashes| scenario.crash(POD, crashes));
     }),
     (Code::Alarm, |scenario| {
-        scenario.answer(&[POD], |answer| {
+        scenario.repeat_probe_answers(&[POD], |answer| {
             answer.errors.push("etcdserver: no leader".into())
         });
     }),
@@ -97,11 +97,11 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         raise_alarm(scenario, "CORRUPT")
     }),
     (Code::NoSpace, |scenario| {
-        scenario.answer(&PODS, |answer| answer.db_size_bytes = 3 << 30);
+        scenario.repeat_probe_answers(&PODS, |answer| answer.db_size_bytes = 3 << 30);
         raise_alarm(scenario, "NOSPACE");
     }),
     (Code::DatabaseExceedsMemory, |scenario| {
-        scenario.answer(&PODS, |answer| answer.db_size_bytes = 1500 << 20);
+        scenario.repeat_probe_answers(&PODS, |answer| answer.db_size_bytes = 1500 << 20);
     }),
     (Code::DataDiffers, |scenario| {
         let hashes = PODS.map(|pod| {
@@ -147,7 +147,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scenario.list_agents(|agents| agents[1].is_drained = true);
         scenario.end_task(POD, TaskEnd::Killed, None);
         // Wait until the relaunch backoff has ended.
-        scenario.wait(60);
+        scenario.advance_with_healthy_reports(60);
     }),
     (Code::AgentDeactivated, |scenario| {
         scenario.list_agents(|agents| agents[1].is_deactivated = true);
@@ -191,13 +191,13 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         );
         scenario.plan();
         // The agent never offers the larger reservation.
-        scenario.wait(60);
+        scenario.advance_with_healthy_reports(60);
     }),
     (Code::UnknownReservation, |scenario| {
         scenario.model.observed.unknown_reservations = ["unknown".to_owned()].into();
     }),
     (Code::VolumeUnread, |scenario| {
-        let id = keep_former_volume(scenario);
+        let id = add_retained_volume(scenario);
         scenario
             .model
             .state
@@ -206,13 +206,15 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
             .listing = etcd_planner::model::state::Listing::Unread;
     }),
     (Code::OperationRefused, |scenario| {
-        drop_reservations(scenario, 5)
+        send_ineffective_reservations(scenario, 5)
     }),
-    (Code::Retrying, |scenario| drop_reservations(scenario, 2)),
+    (Code::Retrying, |scenario| {
+        send_ineffective_reservations(scenario, 2)
+    }),
     (Code::Overdue, |scenario| {
         scenario.change_target(|target| target.members = 5);
         for _ in 0..26 {
-            scenario.wait(5);
+            scenario.advance_with_healthy_reports(5);
             scenario.plan();
         }
     }),
@@ -260,7 +262,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scenario.change_target(|target| target.authentication = true);
     }),
     (Code::VolumeUnwritable, |scenario| {
-        let id = keep_former_volume(scenario);
+        let id = add_retained_volume(scenario);
         scenario
             .model
             .state
@@ -271,11 +273,11 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     // Conditions of a scheduler without persisted state.
     (Code::NotAdopted, |scenario| {
         scenario.clear_state();
-        scenario.apply(Event::NotAdopted(NotAdopted::SeveralClusters));
+        scenario.apply(Event::NotAdopted(AdoptionRefusal::SeveralClusters));
     }),
     (Code::NotManaged, |scenario| {
         scenario.clear_state();
-        scenario.apply(Event::NotAdopted(NotAdopted::StateCopyFound));
+        scenario.apply(Event::NotAdopted(AdoptionRefusal::StateCopyFound));
     }),
     (Code::EarlierService, |scenario| {
         scenario.clear_state();
@@ -308,7 +310,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     (Code::AuthNotApplied, |scenario| {
         scenario.model.target.authentication = true;
         let model = &mut scenario.model;
-        model.observed.authentication.refused = Some((model.clock, "no".into()));
+        model.observed.authentication.last_refusal = Some((model.clock, "no".into()));
     }),
     (Code::ProgramMissing, |scenario| {
         scenario.apply(Event::NotAtHand {
@@ -316,7 +318,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
             why: "no copy".into(),
         });
         scenario.end_task(POD, TaskEnd::Killed, None);
-        scenario.wait(60);
+        scenario.advance_with_healthy_reports(60);
         scenario.offer(POD, Bundle::default());
     }),
     (Code::EtcdRefused, |scenario| {
@@ -328,7 +330,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         });
         scenario.plan();
         // Wait until the update stops waiting for the executor's check of the new binary.
-        scenario.wait(180);
+        scenario.advance_with_healthy_reports(180);
     }),
     (Code::RestoreIsStaging, |scenario| {
         scenario.apply(
@@ -411,7 +413,7 @@ pub(super) fn conditions_after(trigger: Trigger) -> Vec<Condition> {
 /// Makes all known members fail linearizable reads, and lists a newer task that is labelled with a
 /// different cluster ID.
 fn list_task_of_later_cluster(scenario: &mut Scenario) {
-    scenario.answer(&PODS, |answer| answer.linearizable = false);
+    scenario.repeat_probe_answers(&PODS, |answer| answer.linearizable = false);
     let task = FoundTask {
         reservation_id: ReservationId("later".into()),
         task_id: TaskId("later".into()),
@@ -432,16 +434,16 @@ fn raise_alarm(scenario: &mut Scenario, kind: &str) {
         "memberID:{} alarm:{kind} ",
         samples::member_id(POD.pod().0).0
     );
-    scenario.answer(&PODS, |answer| answer.errors.push(alarm.clone()));
+    scenario.repeat_probe_answers(&PODS, |answer| answer.errors.push(alarm.clone()));
 }
 
-fn keep_former_volume(scenario: &mut Scenario) -> ReservationId {
+fn add_retained_volume(scenario: &mut Scenario) -> ReservationId {
     let id = ReservationId("former".into());
     let mut placement = placement(POD);
     placement.reservation_id = id.clone();
     scenario.model.state.edit_left_volumes().push(
         Volume::left_by(POD.pod(), placement, scenario.model.clock, "replaced")
-            .for_operator(),
+            .retained_for_operator(),
     );
     id
 }
@@ -475,7 +477,7 @@ fn present_certificates(scenario: &mut Scenario, ca_generation: u32, days_left: 
 
 /// Sends Mesos `attempts` ACCEPT calls that reserve resources for a new pod, none of which takes
 /// effect.
-fn drop_reservations(scenario: &mut Scenario, attempts: usize) {
+fn send_ineffective_reservations(scenario: &mut Scenario, attempts: usize) {
     scenario.change_target(|target| target.members = 5);
     let placement = super::scenario::placement(POD);
     let accept = Effect::Accept {
@@ -491,7 +493,7 @@ fn drop_reservations(scenario: &mut Scenario, attempts: usize) {
 #[test]
 fn a_denied_reservation_names_its_permission_at_once_and_is_no_volume() {
     let conditions = conditions_after(|scenario| {
-        drop_reservations(scenario, 1);
+        send_ineffective_reservations(scenario, 1);
         let mut placement = placement(POD);
         for (id, message) in [
             (

@@ -47,8 +47,8 @@ impl Scenario {
                 is_learner: false,
             }
         });
-        scenario.answer(&PODS, |answer| answer.members = members.to_vec());
-        scenario.wait(60);
+        scenario.repeat_probe_answers(&PODS, |answer| answer.members = members.to_vec());
+        scenario.advance_with_healthy_reports(60);
         scenario
     }
 
@@ -76,9 +76,9 @@ impl Scenario {
 
     /// Advances the clock. Each member then repeats its last probe response, and the master, the
     /// client checks and the executors report no problems.
-    pub(super) fn wait(&mut self, seconds: u64) {
+    pub(super) fn advance_with_healthy_reports(&mut self, seconds: u64) {
         self.advance(seconds);
-        self.answer(&PODS, |_| {});
+        self.repeat_probe_answers(&PODS, |_| {});
         self.apply(Event::MasterHeard);
         for pod in PODS {
             self.observe(Observation::ClientCheck(pod, Ok(())));
@@ -115,7 +115,7 @@ impl Scenario {
         };
         let mut decision = plan(&self.model, &pass_context);
         decision.effects.extend(effects);
-        let facts = SchedulerFacts::after(&decision);
+        let facts = SchedulerFacts::from_decision(&decision);
         let effects = self.model.absorb(decision, now);
         let published = Published::of(&self.model, facts, now);
         for (id, effect) in effects {
@@ -137,7 +137,7 @@ impl Scenario {
 
     /// Repeats the last probe response of each of `pods`, modified by `change`. Members whose last
     /// probe failed are skipped.
-    pub(super) fn answer(
+    pub(super) fn repeat_probe_answers(
         &mut self,
         pods: &[SlotName],
         change: impl Fn(&mut MemberAnswer),
@@ -210,7 +210,7 @@ impl Scenario {
     /// Makes the master list the three agents, each with its pod's reservation. `change` edits the
     /// list first.
     pub(super) fn list_agents(&mut self, change: impl FnOnce(&mut Vec<AgentFacts>)) {
-        let mut agents = PODS.map(agent).to_vec();
+        let mut agents = PODS.map(agent_facts).to_vec();
         change(&mut agents);
         self.apply(Event::Agents(agents));
     }
@@ -261,7 +261,7 @@ pub(super) fn placement(pod: SlotName) -> Placement {
         .unwrap()
 }
 
-fn agent(pod: SlotName) -> AgentFacts {
+fn agent_facts(pod: SlotName) -> AgentFacts {
     let placement = placement(pod);
     let reservation = ReservedFor {
         role: "etcd-role".into(),

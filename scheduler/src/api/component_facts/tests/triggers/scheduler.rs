@@ -28,7 +28,7 @@ use crate::adapters::store::StandbyReport;
 use crate::api::ApiState;
 use crate::api::access::Access;
 use crate::api::admin_router::AdminRouter;
-use crate::api::component_facts::tests::with;
+use crate::api::component_facts::tests::with_options_file;
 use crate::controllers::certificates::Certificates;
 use crate::controllers::certificates::api_tls::Tls;
 use crate::controllers::state_file::StateFileWatcher;
@@ -47,7 +47,7 @@ type Trigger = fn(&mut Scheduler);
 pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     // Conditions about options.
     (Code::OneMember, |scheduler| {
-        scheduler.configure(r#"{"node": {"count": 1}}"#)
+        scheduler.apply_options_file(r#"{"node": {"count": 1}}"#)
     }),
     (Code::NoBackupSchedule, |scheduler| {
         let mut options = samples::options().backup;
@@ -58,22 +58,25 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
             .block_on(backups.reconfigure(&options, &Default::default()));
     }),
     (Code::DebugRequests, |scheduler| {
-        scheduler.configure(r#"{"etcd": {"extra_flags": ["--log-level", "debug"]}}"#);
+        scheduler
+            .apply_options_file(r#"{"etcd": {"extra_flags": ["--log-level", "debug"]}}"#);
     }),
     (Code::UnsafeFlag, |scheduler| {
-        scheduler.configure(r#"{"etcd": {"extra_flags": ["--max-wals=0"]}}"#);
+        scheduler.apply_options_file(r#"{"etcd": {"extra_flags": ["--max-wals=0"]}}"#);
     }),
     (Code::NoStandby, |scheduler| {
-        scheduler.configure(r#"{"scheduler": {"standby": true}}"#)
+        scheduler.apply_options_file(r#"{"scheduler": {"standby": true}}"#)
     }),
     (Code::PlaintextAccepted, |scheduler| {
-        scheduler.configure(r#"{"etcd": {"tls_enabled": true}}"#)
+        scheduler.apply_options_file(r#"{"etcd": {"tls_enabled": true}}"#)
     }),
     (Code::NoStateCopy, |scheduler| {
-        scheduler.configure(r#"{"etcd": {"tls_enabled": true}}"#)
+        scheduler.apply_options_file(r#"{"etcd": {"tls_enabled": true}}"#)
     }),
     (Code::SelfSigned, |scheduler| {
-        scheduler.configure(r#"{"etcd": {"tls_enabled": true, "use_auto_tls": true}}"#);
+        scheduler.apply_options_file(
+            r#"{"etcd": {"tls_enabled": true, "use_auto_tls": true}}"#,
+        );
     }),
     (Code::TaskCrashed, |scheduler| {
         let supervisor = Supervisor::default();
@@ -118,17 +121,18 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scheduler.state.access = Arc::new(Access::Open)
     }),
     (Code::TokensUnchecked, |scheduler| {
-        let port = scheduler.serve(Router::new().fallback(async || "no login needed"));
+        let port = scheduler
+            .start_mock_server(Router::new().fallback(async || "no login needed"));
         let url = format!("http://127.0.0.1:{port}");
         let access = Access::Dcos(AdminRouter::new(&url, "etcd", None, false).unwrap());
         scheduler.runtime.block_on(access.announce());
         scheduler.state.access = Arc::new(access);
     }),
     (Code::CredentialsUnusable, |scheduler| {
-        let file = scheduler.write("tokens", "write:0123456789abcdef");
+        let file = scheduler.write_file("tokens", "write:0123456789abcdef");
         scheduler.state.access =
             Arc::new(Access::from_file(&file, RevokedSecrets::default()).unwrap());
-        scheduler.write("tokens", "write:short");
+        scheduler.write_file("tokens", "write:short");
     }),
     // Conditions about certificates.
     (Code::ApiCertificateExpires, |scheduler| {
@@ -148,14 +152,14 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
             .state
             .certificates
             .for_clients(&Authority::default());
-        let file = scheduler.write("clients.crt", &ca.unwrap());
+        let file = scheduler.write_file("clients.crt", &ca.unwrap());
         scheduler.enable_api_tls(365, Some(&file));
     }),
     (Code::RotationWaits, |scheduler| {
         let [old, new] = ["a", "b"].map(|letter| letter.repeat(32));
-        let file = scheduler.write("key", &old);
+        let file = scheduler.write_file("key", &old);
         scheduler.open_cas(|options| options.scheduler.ca_key_file = Some(file));
-        scheduler.write("key", &format!("{old}\n{new}\n"));
+        scheduler.write_file("key", &format!("{old}\n{new}\n"));
         scheduler
             .state
             .certificates
@@ -165,7 +169,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         // The mock etcd answers with a gRPC message that has only an empty header, which means that
         // it has no user but root.
         let headers = [("content-type", "application/grpc"), ("grpc-status", "0")];
-        let port = scheduler.serve(
+        let port = scheduler.start_mock_server(
             Router::new().fallback(async move || (headers, [0_u8, 0, 0, 0, 2, 0x0a, 0])),
         );
         let mut published = Published::clone(&scheduler.state.published());
@@ -179,7 +183,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         params.distinguished_name.push(DnType::CommonName, "root");
         let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
         let certificates = &scheduler.state.certificates;
-        certificates.note_server_name(SlotName::of(0), certificate.der());
+        certificates.record_server_common_name(SlotName::of(0), certificate.der());
         scheduler
             .runtime
             .block_on(certificates.check_server_names(&Default::default(), &published));
@@ -194,7 +198,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     (Code::DatabaseFillsUp, |scheduler| {
         let mut scenario = Scenario::healthy();
         let quota = scenario.model.target.tuning.quota_backend_bytes;
-        scenario.answer(&PODS, |answer| {
+        scenario.repeat_probe_answers(&PODS, |answer| {
             answer.db_size_bytes = quota / 10 * 9;
             answer.db_size_in_use_bytes = answer.db_size_bytes;
         });
@@ -258,15 +262,15 @@ impl Scheduler {
         self.state.published = watch::channel(Arc::new(published)).1;
     }
 
-    fn configure(&mut self, file: &str) {
-        let options = with(&samples::options(), file);
+    fn apply_options_file(&mut self, file: &str) {
+        let options = with_options_file(&samples::options(), file);
         let mut scenario = Scenario::healthy();
         scenario.change_target(|old| *old = target(&options, old.program.clone()));
         self.publish(scenario.plan());
         self.state.options = Arc::new(options);
     }
 
-    fn write(&self, name: &str, text: &str) -> PathBuf {
+    fn write_file(&self, name: &str, text: &str) -> PathBuf {
         let path = self.directory.path().join(name);
         fs::write(&path, text).unwrap();
         path
@@ -280,8 +284,8 @@ impl Scheduler {
         params.not_after =
             time::OffsetDateTime::now_utc() + time::Duration::days(days_left);
         [
-            self.write("tls.crt", &params.self_signed(&key).unwrap().pem()),
-            self.write("tls.key", &key.serialize_pem()),
+            self.write_file("tls.crt", &params.self_signed(&key).unwrap().pem()),
+            self.write_file("tls.key", &key.serialize_pem()),
         ]
     }
 
@@ -304,7 +308,7 @@ impl Scheduler {
     }
 
     /// Starts a mock server, and returns its port on the loopback interface.
-    fn serve(&self, router: Router) -> u16 {
+    fn start_mock_server(&self, router: Router) -> u16 {
         let bound = self
             .runtime
             .block_on(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
@@ -336,8 +340,8 @@ impl Scheduler {
             etcd: EtcdAccess {
                 published: state.published.clone(),
                 backups: Arc::clone(&state.backups),
-                members: state.members.clone(),
-                readers: state.readers.clone(),
+                members: state.etcd_client.clone(),
+                readers: state.database_readers.clone(),
                 secrets: state.secrets.clone(),
             },
             executor_tls: None,

@@ -4,18 +4,20 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 /// Returns the default inputs after applying `change`. By default, a slow writer has filled three
 /// quarters of a 1,000-byte quota with the revisions from 1,000 to 3,000.
-fn facts(change: impl FnOnce(&mut Facts, &mut Database)) -> Facts {
-    let mut database = Database {
+fn sample_inputs(
+    change: impl FnOnce(&mut PolicyInputs, &mut DatabaseState),
+) -> PolicyInputs {
+    let mut database = DatabaseState {
         quota: 1000,
         in_use: 750,
         growth_per_minute: 1,
-        oldest: 1000,
-        newest: 3000,
-        newest_aged: 2990,
-        recorded: None,
+        oldest_revision: 1000,
+        newest_revision: 3000,
+        newest_old_revision: 2990,
+        last_backed_up_revision: None,
         is_restoring_prefix: false,
     };
-    let mut inputs = Facts {
+    let mut inputs = PolicyInputs {
         is_enabled: true,
         is_busy: false,
         alarm: None,
@@ -23,7 +25,7 @@ fn facts(change: impl FnOnce(&mut Facts, &mut Database)) -> Facts {
         client_compacted_ago: None,
         is_backing_off: false,
         database: None,
-        last: None,
+        last_compaction: None,
     };
     change(&mut inputs, &mut database);
     inputs.database = Some(database);
@@ -31,8 +33,11 @@ fn facts(change: impl FnOnce(&mut Facts, &mut Database)) -> Facts {
 }
 
 #[track_caller]
-fn check(change: impl FnOnce(&mut Facts, &mut Database), expected: Option<i64>) {
-    let revision = decide(&facts(change)).map(|action| match action {
+fn check(
+    change: impl FnOnce(&mut PolicyInputs, &mut DatabaseState),
+    expected: Option<i64>,
+) {
+    let revision = decide(&sample_inputs(change)).map(|action| match action {
         Action::Compact { revision, .. } => revision,
         Action::FreeSpace => panic!("space is freed without an alarm"),
     });
@@ -43,7 +48,7 @@ fn check(change: impl FnOnce(&mut Facts, &mut Database), expected: Option<i64>) 
 fn the_older_half_is_compacted_at_three_quarters() {
     check(|_, _| {}, Some(2000));
     check(|_, it| it.in_use = 749, None);
-    check(|_, it| it.newest = 1001, None);
+    check(|_, it| it.newest_revision = 1001, None);
     check(|it, _| it.is_enabled = false, None);
     check(|it, _| it.is_busy = true, None);
     check(|it, _| it.is_backing_off = true, None);
@@ -61,9 +66,9 @@ fn whoever_else_compacts_is_left_alone() {
 
 #[test]
 fn protected_revisions_are_kept_unless_writes_would_stop() {
-    let protections: [fn(&mut Database, i64); 2] = [
-        |it, revision| it.newest_aged = revision,
-        |it, revision| it.recorded = Some(revision),
+    let protections: [fn(&mut DatabaseState, i64); 2] = [
+        |it, revision| it.newest_old_revision = revision,
+        |it, revision| it.last_backed_up_revision = Some(revision),
     ];
     for protect in protections {
         for (unprotected, in_use, growth, expected) in [
@@ -76,7 +81,7 @@ fn protected_revisions_are_kept_unless_writes_would_stop() {
             (0, 899, 1, Some(2000)),
             (0, 950, 0, None),
         ] {
-            let change = |_: &mut Facts, it: &mut Database| {
+            let change = |_: &mut PolicyInputs, it: &mut DatabaseState| {
                 protect(it, unprotected);
                 (it.in_use, it.growth_per_minute) = (in_use, growth);
             };
@@ -103,9 +108,9 @@ fn what_has_freed_little_is_repeated_only_with_new_history() {
         (Some(940), 990, Some(2500)),
         (None, 990, None),
     ] {
-        let change = |inputs: &mut Facts, database: &mut Database| {
+        let change = |inputs: &mut PolicyInputs, database: &mut DatabaseState| {
             database.in_use = in_use;
-            inputs.last = Some(Compaction {
+            inputs.last_compaction = Some(Compaction {
                 revision: 1000,
                 next_from: 2000,
                 is_done: true,
@@ -119,8 +124,8 @@ fn what_has_freed_little_is_repeated_only_with_new_history() {
 #[test]
 fn at_nospace_space_is_freed_once_and_again_only_if_that_can_help() {
     let frees = |fits_quota, failed_round| {
-        let inputs = facts(|inputs, database| {
-            inputs.alarm = Some(Alarm {
+        let inputs = sample_inputs(|inputs, database| {
+            inputs.alarm = Some(NoSpaceAlarm {
                 has_unsafe_version: false,
                 fits_quota,
                 failed_round,
@@ -128,11 +133,14 @@ fn at_nospace_space_is_freed_once_and_again_only_if_that_can_help() {
             // These inputs prevent a compaction, but must not prevent freeing space at NOSPACE.
             inputs.has_auto_compaction = true;
             inputs.client_compacted_ago = Some(MINUTE);
-            (database.is_restoring_prefix, database.recorded) = (true, Some(0));
+            (
+                database.is_restoring_prefix,
+                database.last_backed_up_revision,
+            ) = (true, Some(0));
         });
         let is_enabled = false;
         assert_eq!(
-            decide(&Facts {
+            decide(&PolicyInputs {
                 is_enabled,
                 ..inputs
             }),
@@ -152,7 +160,7 @@ fn at_nospace_space_is_freed_once_and_again_only_if_that_can_help() {
     ] {
         let failed = FailedRound {
             count,
-            begun_ago: minutes * MINUTE,
+            time_since_start: minutes * MINUTE,
             has_failed_to_compact,
             has_deletions_since,
         };
