@@ -162,7 +162,7 @@ impl EventLoop {
             let PendingResponse {
                 actor: by,
                 request,
-                pod: pod,
+                pod,
                 has_consequences,
                 outcome,
                 operation,

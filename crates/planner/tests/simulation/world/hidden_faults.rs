@@ -338,7 +338,7 @@ impl World {
                 self.break_a_source(agent, fault == RepeatingSource)
             }
             ExpiredCertificate => {
-                drop(self.hidden.agents_with_expired_certificate.insert(agent))
+                self.hidden.agents_with_expired_certificate.insert(agent);
             }
             LockingFlag if self.is_converged() => {
                 self.set_target(self.model.target.members, BAD_FLAG_HEARTBEAT_MS)
