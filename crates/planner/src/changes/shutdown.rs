@@ -4,6 +4,8 @@
 //! Every acknowledged write is in the WALs of a majority, so starting needs neither a restore nor a
 //! bootstrap. A backup is taken before the stop in case the volumes are lost meanwhile.
 
+use std::time::Duration;
+
 use etcd_launch::SlotName;
 
 use crate::changes::verification;
@@ -22,6 +24,10 @@ use crate::model::time::Timestamp;
 use crate::quorum_guard::stopping;
 use crate::reconcile::draft::Draft;
 use crate::waiting::{WaitingReason, listed};
+
+/// How long before the leader the followers are told to stop. A leader that gets SIGTERM while a
+/// follower is still connected tries for 7 s to hand over to that follower, which is stopping too.
+const FOLLOWERS_HEAD_START: Duration = Duration::from_millis(500);
 
 /// Why a request to stop the cluster is refused or fails.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -236,13 +242,42 @@ pub(crate) fn request_backup(draft: &mut Draft<'_>) -> bool {
 /// persisted state. If that state is an outdated copy, an unknown task may be a member that a later
 /// `start` has launched, and must not be killed.
 pub(crate) fn run_stopped_pass(draft: &mut Draft<'_>) {
-    for pod in draft.slot_names() {
-        if draft.slot(pod).runs() {
-            stopping::stop_at_once(draft, pod, StopCause::Shutdown);
+    let running = draft
+        .slot_names()
+        .into_iter()
+        .filter(|pod| draft.slot(*pod).runs());
+    let (leader, followers): (Vec<SlotName>, Vec<SlotName>) =
+        running.partition(|pod| quorum::leads(draft.model, &draft.state, *pod));
+    for pod in &followers {
+        stopping::stop_at_once(draft, *pod, StopCause::Shutdown);
+    }
+    for pod in leader {
+        let stops_at =
+            newest_kill(draft, &followers).map(|at| at.plus(FOLLOWERS_HEAD_START));
+        match stops_at {
+            Some(at) if at > draft.now() && !draft.slot(pod).is_stop_requested() => {
+                draft.wake_at(at)
+            }
+            _ => stopping::stop_at_once(draft, pod, StopCause::Shutdown),
         }
     }
     verification::launch(draft);
     draft.service_waiting = waiting_reason(draft.model);
+}
+
+/// Returns when the task of one of `pods` was last told to stop, in this pass or earlier.
+fn newest_kill(draft: &Draft<'_>, pods: &[SlotName]) -> Option<Timestamp> {
+    if draft
+        .effects
+        .iter()
+        .any(|effect| matches!(effect, Effect::Kill { .. }))
+    {
+        return Some(draft.now());
+    }
+    let launches = pods.iter().filter_map(|pod| draft.slot(*pod).running());
+    let kills =
+        launches.filter_map(|launch| draft.model.observed.kills.get(&launch.task_id));
+    kills.copied().max()
 }
 
 /// Returns the waiting reason of a cluster that is stopping or stopped, or `None` if no operator

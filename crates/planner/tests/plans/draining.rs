@@ -6,6 +6,7 @@ use std::time::Duration;
 use etcd_launch::health::{Diagnostics, HealthReport};
 use etcd_planner::Effect;
 use etcd_planner::model::command::Command;
+use etcd_planner::model::state::{Shutdown, ShutdownStage};
 
 use super::changes::{taken_by_all, untried};
 use super::*;
@@ -141,4 +142,21 @@ fn a_new_scheduler_counts_the_time_for_which_members_have_served_their_executors
         }
         assert_eq!(actions_after(0, &mut model), expected, "{serving_for_ms:?}");
     }
+}
+
+#[test]
+fn the_leader_of_a_stopping_cluster_is_killed_after_its_followers() {
+    let mut model = service(Parallel, 3);
+    for probe in model.observed.probes_mut() {
+        probe.answer.as_mut().unwrap().leader = Some(member_id(1));
+    }
+    *model.state.edit_cluster().edit_shutdown() = Some(Shutdown {
+        by: "alice".into(),
+        is_forced: false,
+        stage: ShutdownStage::Stopped,
+        since: NOW,
+    });
+    assert_eq!(actions_after(0, &mut model), "kill etcd-0, kill etcd-2");
+    assert_eq!(actions_after(0, &mut model), "");
+    assert_eq!(actions_after(1, &mut model), "kill etcd-1");
 }
