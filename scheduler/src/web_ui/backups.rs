@@ -17,6 +17,9 @@ use crate::api::backups::archive;
 use crate::api::{ApiState, Authorized};
 use crate::state::clock;
 
+/// How many backups the page lists unless all are asked for. The rows of 10,000 would have 5 MB.
+const NEWEST_ROWS: usize = 100;
+
 pub(super) async fn download(
     Authorized(DownloadInBrowser { id }): Authorized<DownloadInBrowser>,
     State(state): State<ApiState>,
@@ -33,7 +36,7 @@ pub(super) async fn download(
 /// Serves the list of backups. The page does not refresh automatically, because each request lists
 /// the backup store.
 pub(super) async fn show(
-    _: Authorized<BackupsPage>,
+    Authorized(BackupsPage { all }): Authorized<BackupsPage>,
     State(state): State<ApiState>,
     Extension(scope): Extension<Scope>,
     request_headers: HeaderMap,
@@ -43,7 +46,7 @@ pub(super) async fn show(
         h1 { "Backups" }
         @if !state.published().status.health.healthy.is_empty() { (button(scope, "back-up", "", "Back up now")) }
         @match state.backups.list().await {
-            Ok(overview) => (table(&overview, scope, now)),
+            Ok(overview) => (table(&overview, all, scope, now)),
             Err(why) => p.trouble { (why) },
         }
     };
@@ -57,8 +60,13 @@ pub(super) async fn show(
     layout.respond(&request_headers, &content)
 }
 
-fn table(overview: &BackupOverview, scope: Scope, now: u64) -> Html {
+fn table(overview: &BackupOverview, shows_all: bool, scope: Scope, now: u64) -> Html {
     let list = &overview.list;
+    let row_count = if shows_all {
+        list.backups.len()
+    } else {
+        NEWEST_ROWS
+    };
     html! {
         p {
             "In " code { (list.store) } ". "
@@ -87,7 +95,10 @@ fn table(overview: &BackupOverview, scope: Scope, now: u64) -> Html {
         }
         @if list.backups.is_empty() { p.faint { "There is no backup yet." } }
         ul.backups {
-            @for backup in list.backups.iter().rev() { (row(backup, scope, now)) }
+            @for backup in list.backups.iter().rev().take(row_count) { (row(backup, scope, now)) }
+        }
+        @if list.backups.len() > row_count {
+            p { a href="backups?all" { "Show all " (list.backups.len()) " backups" } }
         }
     }
 }
@@ -126,5 +137,29 @@ fn row(backup: &Backup, scope: Scope, now: u64) -> Html {
                 @if backup.unrestorable.is_none() { (button(scope, "restore", &backup.id, "Restore")) }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_size_of_the_page_does_not_follow_the_number_of_backups() {
+        let backup = |number: u64| json!({"id": format!("b{number}"), "state": "complete", "by": "", "begun_at_ms": number, "copied_bytes": 0, "database_bytes": 0});
+        let backups: Vec<_> = (0..10_000).map(backup).collect();
+        let overview = json!({"store": "", "is_own_disk": false, "backups": backups});
+        let overview = serde_json::from_value(overview).unwrap();
+        let page =
+            |shows_all| table(&overview, shows_all, Scope::Write, 10_000).into_string();
+
+        let newest = page(false);
+        assert!(newest.len() < 150_000, "{} bytes", newest.len());
+        assert!(newest.contains("<h2>b9999</h2>") && !newest.contains("<h2>b0</h2>"));
+        assert!(newest.contains(r#"<a href="backups?all">Show all 10000 backups</a>"#));
+        let all = page(true);
+        assert!(all.contains("<h2>b0</h2>") && !all.contains("Show all"));
     }
 }

@@ -1,5 +1,7 @@
 //! Backups, restorable ranges and their gaps on a time axis.
 
+use std::collections::BTreeMap;
+
 use etcd_api::backups::{BackupList, BackupState};
 use maud::{Html, html};
 
@@ -32,6 +34,13 @@ pub(super) fn render(list: &BackupList, now_ms: u64) -> Html {
         let width = position(until).saturating_sub(position(from)).max(MARGIN);
         html! { rect class=(class) x=(position(from)) y="14" width=(width) height="20" { title { (title) } } }
     };
+    // Of the backups that fall on one pixel, only the newest is drawn, and the newest unusable one.
+    let mut lines = BTreeMap::new();
+    for backup in &list.backups {
+        let is_unusable =
+            backup.state == BackupState::Failed || backup.unrestorable.is_some();
+        lines.insert((position(backup.begun_at_ms), is_unusable), &backup.id);
+    }
     html! {
         figure.timeline {
             svg viewBox={ "0 0 " (WIDTH + 2 * MARGIN) " 48" } preserveAspectRatio="none" role="img"
@@ -46,10 +55,8 @@ pub(super) fn render(list: &BackupList, now_ms: u64) -> Html {
                         (band("gap", range.until_ms, later.min().unwrap_or(now_ms), cause))
                     }
                 }
-                @for backup in &list.backups {
-                    @let is_unusable = backup.state == BackupState::Failed || backup.unrestorable.is_some();
-                    @let x = position(backup.begun_at_ms);
-                    line.full.unusable[is_unusable] x1=(x) x2=(x) y1="4" y2="44" { title { (backup.id) } }
+                @for ((x, is_unusable), id) in lines {
+                    line.full.unusable[is_unusable] x1=(x) x2=(x) y1="4" y2="44" { title { (id) } }
                 }
             }
             div.axis { @for half in 0..=2 { (timestamp(from_ms + half * length_ms / 2, now_ms)) } }

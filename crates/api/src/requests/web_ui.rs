@@ -78,7 +78,12 @@ impl ApiRequest for EventsPage {
 
 /// The web UI's page of backups.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct BackupsPage {}
+pub struct BackupsPage {
+    /// List all backups, and not only the newest 100.
+    #[serde(default)]
+    #[schemars(extend("lenient" = true))]
+    pub all: bool,
+}
 
 impl ApiRequest for BackupsPage {
     const ROUTE: Route = Route::get("/page/backups", Scope::Read, HTML_RESPONSES);
