@@ -39,6 +39,7 @@ pub(crate) fn record_probe(model: &mut Model, pod: SlotName, probe: Probe) {
     };
     track_since(&mut seen.probes.answering_since, answer.is_some(), at);
     track_since(&mut seen.probes.silent_since, answer.is_none(), at);
+    seen.probes.has_seen_break |= answer.is_none();
     if let Some(in_use) = answer.map(|answer| answer.db_size_in_use_bytes) {
         seen.db_bytes_in_use
             .take_if(|(previous, _)| *previous != in_use);
@@ -77,6 +78,7 @@ pub(crate) fn record_discarded_probe(model: &mut Model, pod: SlotName, at: Times
     model.update_seen(pod, |seen| {
         let probes = &mut seen.probes;
         (probes.last, probes.answering_since) = (None, None);
+        probes.has_seen_break = true;
         let silent_since = *probes.silent_since.get_or_insert(at);
         if now.since(silent_since) >= member_status::MISSED_PROBE_GRACE {
             probes.healthy_since = None;
@@ -94,6 +96,7 @@ fn track_since(since: &mut Option<Timestamp>, holds: bool, now: Timestamp) {
 fn forget_answers(seen: &mut SlotObservations) {
     let probes = &mut seen.probes;
     (probes.last, probes.answering_since, probes.healthy_since) = (None, None, None);
+    probes.has_seen_break = true;
 }
 
 fn record_progress(model: &mut Model, pod: SlotName, applied_before: Option<u64>) {

@@ -22,6 +22,8 @@ pub(crate) struct ProbeHistory {
     pub(crate) answering_since: Option<Timestamp>,
     pub(crate) healthy_since: Option<Timestamp>,
     pub(crate) silent_since: Option<Timestamp>,
+    /// Whether this scheduler has seen any break in the answers: a failed probe, or the end of etcd.
+    pub(crate) has_seen_break: bool,
 }
 
 impl SlotObservations {

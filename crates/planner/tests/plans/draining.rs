@@ -6,10 +6,12 @@ use std::time::Duration;
 use etcd_launch::health::{Diagnostics, HealthReport};
 use etcd_planner::Effect;
 use etcd_planner::model::command::Command;
+use etcd_planner::model::observation::Observation;
 use etcd_planner::model::state::{Shutdown, ShutdownStage};
 
 use super::changes::{taken_by_all, untried};
 use super::*;
+use crate::observing::ObserveAt;
 
 /// Lets `seconds` pass in which all members answer, and returns the drains and kills of the next
 /// planner pass as text.
@@ -140,7 +142,15 @@ fn a_new_scheduler_counts_the_time_for_which_members_have_served_their_executors
             model.apply(Event::HealthReported(report), NOW);
             model.update_seen(pod, |seen| seen.set_answering_since(Some(NOW)));
         }
+        let mut interrupted = model.clone();
         assert_eq!(actions_after(0, &mut model), expected, "{serving_for_ms:?}");
+
+        // A break that the scheduler has seen itself counts, whatever the executor reports.
+        let pod = SlotName::of(2);
+        for result in [Err("timed out".to_owned().into()), Ok(answer(pod))] {
+            interrupted.observe_at(Observation::Probe(pod, result), NOW);
+        }
+        assert_eq!(actions_after(0, &mut interrupted), "", "{serving_for_ms:?}");
     }
 }
 
