@@ -104,7 +104,7 @@ impl Entry {
 }
 
 /// Removes the source port from a network error, in which Go prints a connection as
-/// `WORKSPACE_ROOT:PORT->TARGET:PORT`. The source port changes with each attempt, which would make one
+/// `SOURCE:PORT->TARGET:PORT`. The source port changes with each attempt, which would make one
 /// fault look like many.
 fn without_source_port(error: &str) -> String {
     if let Some((source, target)) = error.split_once("->")

@@ -47,6 +47,8 @@ struct FindingsState {
     failed_probes: BTreeMap<MemberId, Streak>,
     snapshot: SnapshotProgress,
     is_data_closed: bool,
+    /// Raft's newest message about the members, such as `a1 switched to configuration voters=(b2) learners=(a1)`.
+    configuration: String,
 }
 
 /// A series of one or more occurrences of a log message, without a long gap between them.
@@ -93,6 +95,9 @@ impl LogFindings {
         findings.lock_wait_message =
             has_finding(Finding::DatabaseLocked).then(|| entry.quote());
         findings.is_data_closed |= entry.finding == Some(Finding::DataClosed);
+        if has_finding(Finding::Configuration) {
+            findings.configuration.clone_from(message);
+        }
         if let Some(finding) = entry.finding {
             findings.snapshot = findings.snapshot.after_finding(finding, now);
         }
@@ -147,6 +152,20 @@ impl LogFindings {
     /// Whether the running etcd has closed its WAL and its database on its way to exit.
     pub(crate) fn is_data_closed(&self) -> bool {
         self.lock_and_expire(Instant::now()).is_data_closed
+    }
+
+    /// Whether the running etcd knows `member` as a learner. etcd 3.7 logs the IDs in hexadecimal,
+    /// and earlier versions in decimal.
+    pub(crate) fn is_learner(&self, member: MemberId) -> bool {
+        let findings = self.lock_and_expire(Instant::now());
+        let Some((_, rest)) = findings.configuration.split_once(" learners=(") else {
+            return false;
+        };
+        let learners = rest.split(')').next().unwrap_or_default();
+        let spellings = [format!("{:x}", member.0), member.0.to_string()];
+        learners
+            .split(' ')
+            .any(|id| spellings.iter().any(|own| own == id))
     }
 
     pub(crate) fn snapshot_progress(&self) -> SnapshotProgress {
@@ -277,6 +296,28 @@ mod tests {
                 findings.unreachable_peers(at(second)),
                 Vec::from_iter(expected),
                 "after {second} s"
+            );
+        }
+    }
+
+    #[test]
+    fn only_the_newest_configuration_says_who_is_a_learner() {
+        let findings = LogFindings::default();
+        assert!(!findings.is_learner(MemberId(0xa1)));
+        for (configuration, expected) in [
+            ("voters=(b2) learners=(a1)", true),
+            ("voters=(178) learners=(7 161)", true),
+            ("voters=(a1 b2) learners=(c3)", false),
+            ("voters=(b2) learners=(a1)", true),
+            ("voters=(a1 b2)", false),
+        ] {
+            let line =
+                format!(r#"{{"msg":"a1 switched to configuration {configuration}"}}"#);
+            findings.record(&Entry::parse(&line), Instant::now());
+            assert_eq!(
+                findings.is_learner(MemberId(0xa1)),
+                expected,
+                "{configuration}"
             );
         }
     }

@@ -39,6 +39,8 @@ pub(crate) enum Finding {
     Ready,
     /// etcd shuts down, and has closed its WAL and its database.
     DataClosed,
+    /// Raft names the voters and learners that it knows from now on.
+    Configuration,
 }
 
 /// The phrases that identify each finding. The first matching row wins, so a message about damaged
@@ -67,6 +69,7 @@ const FINDING_PHRASES: &[(Finding, &[&str])] = &[
     (Finding::SnapshotApplied, &["applied snapshot"]),
     (Finding::Ready, &["ready to serve client requests"]),
     (Finding::DataClosed, &["stopping serving peer traffic"]),
+    (Finding::Configuration, &[" switched to configuration "]),
 ];
 
 const HOST_ERRORS: &[&str] = &[
@@ -178,7 +181,8 @@ mod tests {
                 ) => entry.is_fatal,
                 Some(
                     Serving | DatabaseLocked | SnapshotArriving | SnapshotSaved
-                    | SnapshotApplying | SnapshotApplied | Ready | DataClosed,
+                    | SnapshotApplying | SnapshotApplied | Ready | DataClosed
+                    | Configuration,
                 )
                 | None => !entry.is_fatal,
             };

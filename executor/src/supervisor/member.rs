@@ -131,7 +131,7 @@ pub(crate) async fn run_with_findings(
         damaged_starts: 0,
         reached: spec.history.reached,
         skips_comparison: spec.starts_with_peers,
-        is_new_learner: false,
+        is_first_join: false,
         has_started: false,
         compares: true,
     };
@@ -209,7 +209,7 @@ struct Member<'a, R> {
     /// start together ([`LaunchSpec::starts_with_peers`]), or the restart of a late learner.
     skips_comparison: bool,
     /// Whether the next run of etcd joins a cluster, and is the first one of this member.
-    is_new_learner: bool,
+    is_first_join: bool,
     /// Whether etcd was started in this container.
     has_started: bool,
     /// Whether etcd compares its data with its peers' at the next start.
@@ -357,7 +357,7 @@ impl<R: Reporter> Member<'_, R> {
             let path = program.display().to_string();
             return Err(Refusal::ProgramMissing { path }.into());
         }
-        let is_new_learner = std::mem::take(&mut self.is_new_learner);
+        let is_first_join = std::mem::take(&mut self.is_first_join);
         let (kept, arguments) = self.arguments();
         let mut etcd = EtcdProcess::start_with_links(
             &program,
@@ -377,7 +377,7 @@ impl<R: Reporter> Member<'_, R> {
             // Boxed, since its large state would be part of every outer future.
             answer = Box::pin(self.first_answer()) => answer,
             never = Box::pin(headroom::sync_periodically(|| self.incoming_snapshot())) => match never {},
-            () = Box::pin(self.wait_until_learner_is_late()), if is_new_learner => {
+            () = Box::pin(self.wait_until_learner_is_late()), if is_first_join => {
                 // etcd handles no signal before it is ready, so SIGTERM would end it just as abruptly.
                 etcd.kill();
                 tracing::info!("the snapshot is applied, and etcd waits for an entry inside it; restarting the learner, which is quicker than etcd's timeout");

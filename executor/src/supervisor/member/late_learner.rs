@@ -7,8 +7,9 @@
 //! after etcd's request timeout, which is 7 s by default. A restarted etcd announces itself at
 //! once, and that entry arrives through the log.
 //!
-//! The restart never hits a voter, because the scheduler promotes a learner only after its client
-//! port has answered.
+//! The restart must never hit a voter, whose vote the others may need. An initial member that starts
+//! after the others has a first run like a learner's, so the snapshot has to list the member as a
+//! learner. It then stays one, because the scheduler promotes it only after its client port has answered.
 
 use std::time::{Duration, Instant};
 
@@ -37,6 +38,7 @@ impl<R: Reporter> Member<'_, R> {
         while is_safe && Instant::now() < retries_at {
             let progress = self.findings.snapshot_progress();
             if let SnapshotProgress::Applied(snapshot) = progress
+                && self.findings.is_learner(self.spec.identity.member_id)
                 && restart_is_quicker(tuning, started, snapshot, Instant::now())
                 && self.is_client_port_silent().await
                 // The next snapshot may have begun to arrive, or etcd may be ready by now.

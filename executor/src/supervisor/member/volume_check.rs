@@ -192,7 +192,7 @@ impl<R: Reporter> Member<'_, R> {
         // Skip etcd's initial corruption check after a restore: all members have the same data, and
         // none of them can answer before the others.
         self.compares &= !is_restored;
-        self.is_new_learner = self.spec.start == ClusterStart::Existing && !is_restored;
+        self.is_first_join = self.spec.start == ClusterStart::Existing && !is_restored;
         self.reporter.report(Phase::EtcdStarted);
         // Once etcd runs, an empty volume means data loss, which must be detected. So wait until
         // the agent has stored the `EtcdStarted` report, before etcd can acknowledge any write.
