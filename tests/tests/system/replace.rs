@@ -119,7 +119,7 @@ async fn the_scheduler_is_killed_meanwhile() {
         }
         // Members can tell of the new leader before the old one has answered: then the scheduler
         // has gone on to the removal, and crashed after both.
-        let removed = "etcd confirmed effect=remove";
+        let removed = "issued effect=remove";
         if failpoint == "after-remove-member" && service.end_of_log().contains(removed) {
             continue;
         }

@@ -102,17 +102,30 @@ pub(crate) fn end_if_needed(draft: &mut Draft<'_>) {
         return;
     }
     for pod in voters {
-        let is_needed = back_in_load_balancers_at(draft.model, pod).is_some()
-            && draft.status(pod).is_serving()
-            && !draft.slot(pod).is_stop_requested()
+        let is_needed = draft.status(pod).is_serving()
             && !leaves_majority_in_load_balancers(draft, pod);
-        if is_needed && let Some(launch) = draft.model.running(pod) {
-            draft.effects.push(Effect::EndDrain {
-                pod,
-                agent_id: launch.agent_id.clone(),
-                executor_id: launch.executor_id.clone(),
-            });
+        if is_needed {
+            end(draft, pod);
         }
+    }
+}
+
+/// Returns a member to the load balancers, if it is drained and has not been told to stop.
+pub(crate) fn end(draft: &mut Draft<'_>, pod: SlotName) {
+    let Some(launch) = draft.model.running(pod) else {
+        return;
+    };
+    let effect = Effect::EndDrain {
+        pod,
+        agent_id: launch.agent_id.clone(),
+        executor_id: launch.executor_id.clone(),
+    };
+    let is_drained = back_in_load_balancers_at(draft.model, pod).is_some();
+    if is_drained
+        && !draft.slot(pod).is_stop_requested()
+        && !draft.effects.contains(&effect)
+    {
+        draft.effects.push(effect);
     }
 }
 

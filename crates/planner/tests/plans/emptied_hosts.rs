@@ -270,9 +270,30 @@ fn seconds_until_removal(is_linearizable: impl Fn(u64) -> Option<bool>) -> Optio
 
 #[test]
 fn the_old_member_drains_during_the_last_seconds_in_which_its_successor_proves_itself() {
+    let actions = actions_while_successor_proves_itself(|_| {});
+    assert_eq!(actions, [("drain", 7), ("remove", 10)]);
+}
+
+#[test]
+fn the_old_members_drain_ends_if_its_replacement_is_cancelled() {
+    let actions = actions_while_successor_proves_itself(|run| {
+        let cancel = Command::CancelReplace { pod: TWO };
+        run.model.apply(cancel.by("alice"), run.now);
+    });
+    assert_eq!(actions[..2], [("drain", 7), ("end drain", 8)]);
+}
+
+/// Returns the drains and removals of the first ten seconds of a healthy successor, each with its
+/// second. `interfere` runs before the pass of the eighth second.
+fn actions_while_successor_proves_itself(
+    interfere: impl Fn(&mut Run),
+) -> Vec<(&'static str, u64)> {
     let mut run = with_new_voter();
     let mut actions = Vec::new();
     for second in 0..=10 {
+        if second == 8 {
+            interfere(&mut run);
+        }
         for (pod, member) in [(ZERO, 0), (ONE, 1), (TWO.leaving(), 2), (TWO, 3)] {
             record_answer(&mut run, pod, member, true);
         }
@@ -280,6 +301,9 @@ fn the_old_member_drains_during_the_last_seconds_in_which_its_successor_proves_i
         for (_, effect) in run.model.absorb(decision, run.now) {
             match effect {
                 etcd_planner::Effect::Drain { .. } => actions.push(("drain", second)),
+                etcd_planner::Effect::EndDrain { .. } => {
+                    actions.push(("end drain", second))
+                }
                 etcd_planner::Effect::RemoveMember { .. } => {
                     actions.push(("remove", second))
                 }
@@ -288,7 +312,7 @@ fn the_old_member_drains_during_the_last_seconds_in_which_its_successor_proves_i
         }
         run.wait(1);
     }
-    assert_eq!(actions, [("drain", 7), ("remove", 10)]);
+    actions
 }
 
 /// The new member must be healthy for some time without interruption. An occasional good answer is

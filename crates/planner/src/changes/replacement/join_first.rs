@@ -172,6 +172,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, old: SlotName) {
         Cause::SuccessorNotVoter { successor: new }
     };
     if slot.replacement().is_cancelled() {
+        draining::end(draft, old);
         dismiss_successor(draft, new);
     } else if blocks_successor || leave_first::has_begun(slot) {
         leave_first::retire(draft, old, ReplaceMethod::LeaveFirst);
@@ -195,7 +196,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, old: SlotName) {
 /// the drain ends again.
 fn drain_while_successor_proves_itself(draft: &mut Draft<'_>, old: SlotName) {
     let Some(healthy_since) = draft.model.seen(old.current()).healthy_since() else {
-        return;
+        return draining::end(draft, old);
     };
     let proved_at = healthy_since.plus(giving_back::PROVED_AFTER);
     let begins_at = proved_at.minus(DRAIN_TIME);
