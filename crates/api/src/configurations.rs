@@ -443,7 +443,7 @@ impl OptionChange {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ChangeRefused {
     /// A stable code, for scripts: `not_understood`, `refused`, `managed_elsewhere`,
-    /// `no_previous_options_error`.
+    /// `no_previous`.
     pub code: String,
     /// All reasons, one a line.
     pub message: String,

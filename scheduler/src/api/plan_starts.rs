@@ -95,7 +95,7 @@ pub(crate) fn defragment(request: &Defragment) -> Result<Command, String> {
 ///
 /// # Errors
 ///
-/// Fails if the name of a fenced pod is invalid, or if both `DROP_LEASED_KEYS` and `WITH_LEASED_SUFFIX`
+/// Fails if the name of a fenced pod is invalid, or if both `DROP_LEASED_KEYS` and `WITH_LEASED`
 /// are set.
 pub(crate) fn restore(request: &Restore) -> Result<Command, String> {
     let mut backup = request.backup.clone();
