@@ -1,5 +1,7 @@
 //! Launches pods on the places that they have.
 
+use std::time::Duration;
+
 use etcd_launch::certificates::CERTIFICATE_DIRECTORY;
 use etcd_launch::{
     ClusterStart, DataHistory, FORMAT, InitialMember, LaunchSpec, SlotName,
@@ -21,6 +23,9 @@ use crate::placement::{amounts, lent_memory, reserving, surplus, volume_size};
 use crate::quorum_guard::plan_order;
 use crate::reconcile::draft::{Draft, DraftAccept};
 use crate::waiting::{Cause, WaitingReason};
+
+/// How long an offer is held for a launch that waits for etcd's member list.
+const MEMBER_LIST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Launches every pod that has a member id, an offer of its reserved resources, and no
 /// running task.
@@ -201,7 +206,7 @@ fn launch(draft: &mut Draft<'_>, index: SlotName, offer_id: OfferId) {
     let Some(peers) = peers(draft, index) else {
         let why = Cause::NoMemberList;
         draft.wait(index, WaitingReason::MembershipUnsettled { why });
-        return;
+        return hold_offer_briefly(draft, &offer_id);
     };
     let launch_config = launch_choice::choose(draft.model, &draft.state, index);
     let programs = launch_config.program.clone();
@@ -279,6 +284,19 @@ fn launch(draft: &mut Draft<'_>, index: SlotName, offer_id: OfferId) {
     accept
         .operations
         .push(OfferOperation::Launch(Box::new(order)));
+}
+
+/// Keeps an offer for a launch that lacks only the member list. A new learner's offer and that list
+/// arrive within milliseconds of each other, and a declined offer would return only after 5 s.
+fn hold_offer_briefly(draft: &mut Draft<'_>, offer_id: &OfferId) {
+    let Some(offer) = draft.model.observed.offers.get(offer_id) else {
+        return;
+    };
+    let held_until = offer.received.plus(MEMBER_LIST_TIMEOUT);
+    if draft.now() < held_until {
+        draft.keeps_offers = true;
+        draft.wake_at(held_until);
+    }
 }
 
 fn launch_spec(

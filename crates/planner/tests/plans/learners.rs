@@ -6,7 +6,7 @@ use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::state::{ReplaceMethod, Replacement, StopCause};
 
 use super::lost_hosts::take_turn;
-use super::resizing::Run;
+use super::resizing::{Run, bundle, whole};
 use super::*;
 
 const TWO: SlotName = SlotName::of(2);
@@ -199,4 +199,29 @@ fn a_learner_that_was_never_launched_is_given_up_a_minute_after_its_agent_is_los
         assert!(!is_replaced_after(59));
         assert_eq!(is_replaced_after(2), is_lost);
     }
+}
+
+#[test]
+fn an_offer_that_comes_just_before_the_member_list_is_held_for_a_second() {
+    let mut run = with_a_learner();
+    let slot = run.model.state.edit_slots().get_mut(TWO).unwrap();
+    *slot.edit_launch() = None;
+    let Membership::Learner(enrolled) = slot.edit_membership() else {
+        unreachable!()
+    };
+    enrolled.started = false;
+    run.model.observed.membership_asked = Some(run.now);
+    let reserved = whole(&run.model.target.needs);
+    run.offers(2, bundle(0), reserved, true);
+    let uses_offer = |run: &Run| {
+        let effects = plan(&run.model, &turn_at(run.now)).effects;
+        effects.iter().find_map(|effect| match effect {
+            Effect::Accept { .. } => Some("accept"),
+            Effect::Decline { .. } => Some("decline"),
+            _ => None,
+        })
+    };
+    assert_eq!(uses_offer(&run), None);
+    run.now = run.now.plus(std::time::Duration::from_secs(1));
+    assert_eq!(uses_offer(&run), Some("decline"));
 }
