@@ -37,7 +37,7 @@ pub(crate) fn settling_since(model: &Model, pod: SlotName) -> Option<Timestamp> 
     let launched_at = model.running(pod).map(|launch| launch.issued);
     let predates_scheduler = launched_at.is_some_and(|at| Some(at) < model.started);
     if predates_scheduler
-        && !model.seen(pod).probes.has_seen_break
+        && !model.seen(pod).has_seen_break()
         && let Some(served) = links::served_executor_during(model, pod)
         && since <= served.end.plus(MAX_UNOBSERVED_TIME)
     {

@@ -22,7 +22,6 @@ pub(crate) struct ProbeHistory {
     pub(crate) answering_since: Option<Timestamp>,
     pub(crate) healthy_since: Option<Timestamp>,
     pub(crate) silent_since: Option<Timestamp>,
-    /// Whether this scheduler has seen any break in the answers: a failed probe, or the end of etcd.
     pub(crate) has_seen_break: bool,
 }
 
@@ -33,6 +32,11 @@ impl SlotObservations {
     /// `Assessment::finding` or `Model::readings`.
     pub(crate) fn last_probe(&self) -> Option<&Probe> {
         self.probes.last.as_ref()
+    }
+
+    /// Whether this scheduler has seen any break in the answers: a failed probe, or the end of etcd.
+    pub(crate) fn has_seen_break(&self) -> bool {
+        self.probes.has_seen_break
     }
 
     /// Since when etcd has answered every probe.
