@@ -1,7 +1,7 @@
 //! The interface through which the backup service observes and accesses the etcd cluster.
 //!
 //! The methods here and in `host.rs` spell out their boxed futures. `#[async_trait]` would add lifetime
-//! bounds to each of them, with which the compiler proves `Send` anew for the whole etcd client.
+//! bounds to each of them, with which the compiler proves `Send` again for the whole etcd client.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -332,7 +332,7 @@ impl PrefixRestore {
             let attempt = async {
                 self.validate_cluster(&order)?;
                 // Read the source backup before taking the safety backup, so that no safety backup
-                // is taken in vain if the source is damaged.
+                // is wasted if the source is damaged.
                 let backup = match &backup {
                     Some(read) => read,
                     None => &*backup.insert(self.read_backup_values(&order, job).await?),

@@ -59,8 +59,8 @@ pub fn compact(database: &File, leases: Leases, scratch: &Scratch) -> io::Result
 ///
 /// # Errors
 ///
-/// Those of [`compact`], and if a revision up to the target is missing, or the database is
-/// compacted beyond the target.
+/// If the database is damaged, or a temporary file cannot be written. It also fails if a revision
+/// up to the target is missing, or the database is compacted beyond the target.
 pub fn rewrite_to_revision(
     database: &File,
     changes: &ChangeLog,
@@ -83,7 +83,8 @@ pub struct Rewritten {
 ///
 /// # Errors
 ///
-/// The same as for [`rewrite_to_revision`] and [`compact`].
+/// If the database is damaged, or a temporary file cannot be written. With `changes`, it also fails
+/// if a revision up to their target is missing, or the database is compacted beyond that target.
 pub fn rewrite(
     database: &File,
     changes: Option<&ChangeLog>,

@@ -102,7 +102,7 @@ impl EtcdVersion {
     /// Whether etcd starts again if it is killed just after it has applied the leader's snapshot.
     ///
     /// Before 3.5.5, the database's consistent index can then be behind the Raft snapshot, and etcd
-    /// looks in vain for a newer file (etcd#13933, etcd#14382). 3.4 stores a snapshot in another
+    /// fails to find a newer file (etcd#13933, etcd#14382). 3.4 stores a snapshot in another
     /// order in its early patches, and a later minor version has to be read and tested first.
     pub const fn survives_kill_after_snapshot(self) -> bool {
         matches!(

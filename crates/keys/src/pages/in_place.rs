@@ -103,7 +103,7 @@ pub fn write_skeleton(database: &File, skeleton: File) -> io::Result<()> {
 ///
 /// # Errors
 ///
-/// The same as for [`write_skeleton`].
+/// If file I/O fails, or the database is damaged or has none of the [`PAGE_SIZES`].
 pub fn merge_skeleton(database: &File, skeleton: &File) -> io::Result<()> {
     let (original, skeleton) = (open_supported(database)?, Reader::open(skeleton)?);
     let keys = key_bucket_header(&original)?;

@@ -35,8 +35,8 @@ pub(super) enum Selection {
         /// Why another volume of the cluster may not start, if there is one.
         held_back: Option<SelectionUncertainty>,
     },
-    /// It is unclear which data is current. An operator has to bring hosts back, or choose the
-    /// data.
+    /// The scheduler cannot tell which copy of the data is current. An operator has to bring hosts
+    /// back, or choose the data.
     Uncertain(SelectionUncertainty),
 }
 

@@ -42,15 +42,15 @@ pub enum RestoreRefusal {
          not, name them with --fenced"
     )]
     MajorityStillRunning,
-    /// These members may still serve clients, whose writes would be lost.
+    /// The named members may still serve clients, whose writes a restore would lose.
     #[error(
         "{0} may serve clients, and what they have written would be lost. Make the scheduler reach \
          these members, so that it can save their data first. If their hosts are permanently off, name \
          them with --fenced"
     )]
     MayServe(String),
-    /// These members were recently seen serving clients, whose writes would be lost. `--fenced`
-    /// cannot override that observation.
+    /// The named members were recently seen serving clients, whose writes a restore would lose.
+    /// `--fenced` cannot override that observation.
     #[error(
         "{0} served clients a moment ago, and what they have written would be lost. Only a restore without \
          --without-saving-present-data keeps their data, and the scheduler must reach these members for it. If \
